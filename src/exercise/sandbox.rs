@@ -8,6 +8,10 @@
 //!
 //! - After `install`, for the interactive laboratory, they continue after most findings.
 //! - In `run` and `trace`, they play one scenario, which ends at the first finding.
+//!
+//! The sandbox also has its own *invariant monitor*, which checks Raft's safety properties and
+//! reports *violations*. In *relaxed* mode, a student may use safe designs that go beyond figure 2
+//! of the paper, such as pre-vote.
 
 use std::cell::RefCell;
 use std::io;
@@ -83,6 +87,7 @@ fn install_for(program: Result<Arc<Program>, String>, mode: Mode, run: Option<Rc
         // A sandbox creates its servers in order, so the first one marks a new sandbox, which needs
         // a fresh `Shared`.
         if all.first() == Some(&id) {
+            // `take` leaves a default value in the cell.
             shared.take();
         }
         let server = program.clone().map(|program| Server::new(program, id, all, mode));
@@ -103,7 +108,8 @@ pub fn read_scenario(name: &str, text: &str) -> Result<Scenario, String> {
     }
 
     // `check_scenario` validates the lines for the kind of servers that are installed on this
-    // thread. So install student servers of the last stage, with an error in place of a program.
+    // thread. So install student servers of the last stage, which supports the most commands. No
+    // program needs to run for this, so an empty error takes the program's place.
     install(Err(String::new()), Mode { stage: Stage::Kv, is_relaxed: false });
     check_scenario(&scenario, name.as_ref(), None).map_err(|it| it.to_string())?;
     Ok(scenario)
@@ -120,7 +126,8 @@ pub(crate) fn run(
     install_for(Ok(program.clone()), mode, Some(run.clone()));
     let Some(violation) = run_scenario(scenario)?.violation else { return Ok(None) };
 
-    // Prefer the finding that the servers have recorded, unless the sandbox's violation came first.
+    // The sandbox reports a failed run as a violation, which has only a text. A finding that the
+    // servers have recorded has more detail, so prefer it, unless the violation came first.
     let recorded = run.borrow_mut().finding.take().filter(|finding| finding.at <= violation.at);
     Ok(Some(recorded.unwrap_or_else(|| Finding::of_violation(violation))))
 }
@@ -185,10 +192,12 @@ impl StudentCore for Core {
         *printed = with_client_traffic(&event, &exchange);
         let finding_text = exchange.finding.map(|finding| finding.to_string());
         let Some(Answer { state, send, reset_timer, apply, .. }) = exchange.answer else {
+            // The program gave no valid answer. The error makes the sandbox end this server.
             return Err(finding_text.unwrap_or_default());
         };
 
-        // Translate the response into the laboratory's types.
+        // Translate the answer into the laboratory's types. Each message has two forms: a message
+        // of jangada's own Raft for display, and the student's JSON for delivery.
         let translate_message = |Outgoing { to, message }| {
             (
                 to,
@@ -197,6 +206,10 @@ impl StudentCore for Core {
             )
         };
         let breach = finding_text.map(|text| Violation { property: Property::Figure2, text });
+
+        // A program may omit its log and its snapshot while they are unchanged. `overview.apply`
+        // records the applied commands, and reports it if another server has applied different
+        // ones.
         let has_new_log = state.log.is_some() || state.snapshot.is_some();
         Ok(StudentStep {
             log: has_new_log.then(|| referee.state.log().iter().map(entry_of).collect()),
@@ -245,6 +258,7 @@ impl Shared {
             },
             StudentInput::Timeout => Event::Timeout,
             StudentInput::Heartbeat => Event::Heartbeat,
+            // A key-value service accepts only requests, so a plain command is turned into one.
             StudentInput::Command(command) if mode.has_service() => {
                 Event::Request(self.clients.command(now, command))
             }
@@ -252,6 +266,8 @@ impl Shared {
             StudentInput::Call(number, call) => {
                 return Ok(self.clients.call(now, number, call).map(Event::Request));
             }
+            // A snapshot covers all applied entries. `state.base()` is the last index of the
+            // previous snapshot. A program with a key-value service produces the data itself.
             StudentInput::Snapshot => match state.log().get(..*applied) {
                 Some(entries) if *applied > state.base() => {
                     let data = (!mode.has_service()).then(|| state_after(entries));
@@ -294,7 +310,8 @@ impl Shared {
     /// Returns a step that reports the server's current state, and has no other effect.
     fn empty_step(&self, referee: &Referee) -> StudentStep {
         // Relaxed mode accepts some safe commits and votes that the sandbox's invariant monitor
-        // would reject. The overview therefore decides which commit and vote the monitor sees.
+        // would reject, such as committing an entry of an earlier term that all servers have. The
+        // overview hides those: it caps the reported commit index, and may report an earlier vote.
         let is_relaxed = referee.mode.is_relaxed;
         let last_commit = if is_relaxed { self.overview.monitored_commit } else { usize::MAX };
         let mut state = state_of(referee, last_commit);

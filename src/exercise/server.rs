@@ -4,6 +4,9 @@
 //! For each event, `Server::handle` writes one line of JSON to the process, and reads one line
 //! back, the *answer*. The *referee* checks the answer against the Raft paper. A broken rule is a
 //! `Breach`, which becomes a `Finding`: a report for the student, with the facts that explain it.
+//!
+//! The *relaxed* check also accepts safe designs that go beyond the paper, such as pre-vote. In the
+//! strict check, a breach may name such a *design* as its likely cause.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +35,8 @@ pub(crate) struct Server {
     /// The server's disk: the value that the program last asked to save.
     pub(crate) saved: Value,
     pub(crate) referee: Referee,
-    /// Whether a restart from `saved` is known to restore the current persistent state.
+    /// Whether `check_disk` has already tested that a restart from `saved` restores the current
+    /// persistent state: the term, the vote, the log and the snapshot.
     is_saved: bool,
 }
 
@@ -85,6 +89,7 @@ impl Server {
         // Get the program's answer, and let the referee check it. If the answer is correct, also
         // check what the program has saved.
         let step_result = self.ask(is_start, &mut exchange).and_then(|answer| {
+            // An answer omits unchanged and compacted parts of the state. `complete` fills them in.
             let after = self.referee.complete(&answer.state, is_start, committed)?;
             if let Some(saved) = &answer.save {
                 self.saved.clone_from(saved);
@@ -96,8 +101,9 @@ impl Server {
             step_result.and_then(|()| self.check_disk(now, &before, committed, &mut exchange));
 
         let Err(Breach { mut rule, what, design }) = result else {
-            // Flooding the network with messages does not violate safety, so the relaxed check
-            // allows it. Drop the excess messages, as a real network would.
+            // No rule is broken. The server may still be flooding the network with messages, which
+            // the relaxed check allows because it is safe. Drop the excess messages, as a real
+            // network would.
             if self.referee.is_flooding()
                 && matches!(event, Event::Message { .. })
                 && let Some(answer) = &mut exchange.answer
@@ -124,6 +130,7 @@ impl Server {
             facts.extend(sent.map(|it| ("sent", format!("{} to {}", it.message.message, it.to))));
             facts.push(("after", self.referee.state.to_string()));
         } else {
+            // The process gave no valid answer, so end it instead of reusing it.
             self.process = None;
         }
 
@@ -158,6 +165,8 @@ impl Server {
         if save.is_some() || before.persistent() != self.referee.state.persistent() {
             self.is_saved = false;
         }
+
+        // A server may delay saving until it sends a message, so only such a step needs the check.
         if self.is_saved || send.is_empty() {
             return Ok(());
         }
@@ -181,6 +190,7 @@ impl Server {
         match answer.and_then(|answer| self.referee.complete(&answer.state, is_start, committed)) {
             Ok(restored) => self.referee.check_restored(&restored),
             Err(Breach { rule, what, .. }) => {
+                // End the faulty process, which `Drop` would otherwise keep for reuse.
                 restarted.process = None;
                 exchange.printed += &trial.printed;
                 Err(rule.broken(format!("could not start from what it has saved: it {what}")))
@@ -223,6 +233,8 @@ impl Server {
     /// Returns the server's process. If `is_start` is set, the server first gets a different
     /// process, so that a program cannot pass by keeping its state in memory instead of saving it.
     fn process(&mut self, is_start: bool) -> Result<&mut Process, Trouble> {
+        // The program keeps a pool of idle processes. Take from the pool before giving back to it,
+        // so that the server cannot get its own process again.
         if is_start {
             let new_process = self.program.take_process()?;
             let old_process = self.process.replace(new_process);

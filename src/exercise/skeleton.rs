@@ -75,6 +75,9 @@ pub fn write_skeleton(folder: &Path, files: Files, solved: Option<Stage>) -> io:
     for (name, text) in all_files {
         let path = folder.join(name);
         fs::create_dir_all(path.parent().unwrap_or(folder))?;
+
+        // The files are templates. `{STAGES}` stands for the list of stages in `exercise.toml`.
+        // `{SOURCE}` and `{SERVICE}` stand for the language's file names in the README.
         let text = with_blanks(text, solved).replace("{STAGES}", &declaration(solved));
         let (raft_file, _) = files[0];
         let (service_file, _) = files[2];
@@ -83,8 +86,10 @@ pub fn write_skeleton(folder: &Path, files: Files, solved: Option<Stage>) -> io:
     Ok(())
 }
 
-/// Returns the lines of `exercise.toml` that declare the stages. Scripts expect a folder from
-/// `--solved figure-8` to pass its check, so that folder does not declare the later stages.
+/// Returns the lines of `exercise.toml` that list the stages to check. Normally that is all stages.
+///
+/// The exception is a folder created with `--solved figure-8`, which scripts expect to pass its
+/// check. The later stages are unsolved in that folder, so they appear only in a comment.
 fn declaration(solved: Option<Stage>) -> String {
     let all = Stage::ALL.map(Stage::name);
     match solved {
@@ -107,6 +112,7 @@ fn with_blanks(solution: &str, solved: Option<Stage>) -> String {
             is_in_blank = solved.is_none_or(|solved| stage > solved);
         } else if let Some((comment_start, placeholder)) = line.split_once(" <<< ") {
             if is_in_blank {
+                // Remove the comment sign, `#` or `//`, so that the placeholder becomes code.
                 let indentation = comment_start.trim_end_matches(['#', '/']);
                 text.extend([indentation, placeholder]);
             }

@@ -31,6 +31,7 @@ pub(crate) fn state_of(
     last_commit: usize,
 ) -> StudentState {
     let peer_status = |id: &ServerId| {
+        // A faulty program may report a negative `next_index`, which is shown as 0.
         let next_index = index((*state.next_index.get(id)?).try_into().unwrap_or(0));
         let match_index = index(*state.match_index.get(id)?);
         Some(PeerStatus { id: *id, next_index, match_index, fetched: None, alive: true })
@@ -46,6 +47,7 @@ pub(crate) fn state_of(
         voted_for: state.voted_for,
         commit_index: index(state.commit_index.min(last_commit)),
         applied: index(last_commit.min(*applied)),
+        // `base` is the index of the last entry that the snapshot covers.
         snapshot: index(state.base()),
         leader: *leader,
         peers: peers
@@ -63,11 +65,13 @@ pub(crate) fn state_of(
 pub(crate) fn message_of(message: &Message, event: &Event, state: &State) -> raft::Message {
     let position = |term: u32, at| Position::new(Term(term.into()), index(at));
     let term = Term(message.term().into());
+
+    // The student's protocol has neither heartbeat rounds nor pre-vote.
     let round = Round(0);
     let pre_vote = false;
 
-    // If `message` is a reply, the event holds the request that it answers. If the event is not a
-    // message, `message` itself serves as a stand-in.
+    // If `message` is a reply, the event holds the request that it answers. Only the replies below
+    // use `request`, so for any other event, `message` itself serves as a dummy value.
     let request =
         if let Event::Message { message, .. } = event { &message.message } else { message };
 

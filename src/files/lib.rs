@@ -33,15 +33,17 @@
 //! - **History**: the latest changes are kept for clients that [follow](Query::Changes) them, and
 //!   for [reading](Query::ReadAt) earlier versions of files. Each server has a history of its own:
 //!   a store that has just been restored has none, but answers every command like the others.
-//! - **Active reads**: a client that has begun to read a file can finish even if it is deleted.
-//!   Like the history, these files are local to each server, and not replicated.
-//! - **Snapshots**: a store is [frozen](FileStore::freeze) at an index in less than a millisecond,
-//!   because files are shared until they are written to. It is then handed out in chunks identified
-//!   by their hash, while the live store continues. From the chunks, an empty store is
+//! - **Active reads**: a client that has begun to read a file can finish even if the file is
+//!   deleted. The server keeps the deleted file for that client. Like the history, such files are
+//!   local to each server, and not replicated.
+//! - **Snapshots**: a [frozen](FileStore::freeze) copy of the store takes less than a millisecond
+//!   to make, because it shares each file with the live store until that file is written to. The
+//!   copy then produces the snapshot as chunks identified by their hash, while the live store
+//!   continues to apply entries. From the chunks, an empty store is
 //!   [rebuilt](Restore) that is identical to the frozen one: files, sessions, stored responses and
 //!   uploads.
-//! - The **state hash** covers the same data as a snapshot. Every entry updates it, so servers can
-//!   compare their whole state at any index at no cost.
+//! - The **state hash** is a checksum of the same data that a snapshot holds. Every entry updates
+//!   it, so servers can compare their whole state at any index at no cost.
 //! - **Content on disk**: a store with a [`ChunkStore`] evicts content from memory once it is in a
 //!   durable snapshot, and reads it from there. Three things stay in memory: all metadata, chunks
 //!   of an upload that wait for an earlier chunk, and content that was added since the last

@@ -5,6 +5,8 @@
 //! The *persistent state* is the term, the vote, the log and the snapshot. A server may delay
 //! saving a change until it sends its next message, because only then can another server depend on
 //! the change. `Promises` tracks the states that are therefore acceptable after a restart.
+//!
+//! `require!(condition, RULE, text)` returns a breach of the named rule unless the condition holds.
 
 use super::Step;
 use super::rules::{self, Breach, Verdict, require};
@@ -52,6 +54,7 @@ impl Promises {
     }
 
     /// Checks that a server starts as a follower, with one of the acceptable persistent states.
+    /// `before` is the server's state at its crash, or the empty state at its first start.
     pub(super) fn check_start(&self, Step { event, before, after, .. }: &Step<'_>) -> Verdict {
         require!(after.role == Role::Follower, START, "starts as a {}", after.role);
         let Some(promised) = self.states.first() else {
@@ -67,6 +70,7 @@ impl Promises {
             return Ok(());
         };
 
+        // The commit index is not persistent, so a restart may lower it, but must not raise it.
         if self.states.iter().any(|state| state.persistent() == after.persistent()) {
             let commit = after.commit_index;
             require!(

@@ -6,6 +6,10 @@
 //!
 //! `State::base` is the index of the last entry that a server's snapshot covers, or 0 without a
 //! snapshot. In *relaxed* mode, the referee also accepts safe designs that differ from the paper.
+//!
+//! Each check looks at one `Step`: an event, the program's answer, and the server's states before
+//! and after. `require!` returns a breach of the named rule if its condition is false. Brackets
+//! after the rule name a safe design that would explain the breach.
 
 use std::rc::Rc;
 
@@ -19,7 +23,8 @@ use crate::protocol::{Entry, Event, Message, Snapshot, State};
 /// log.
 const MAX_KEPT_ENTRIES: usize = 20;
 
-/// Returns the data of the snapshot that the laboratory's state machine has after these entries.
+/// Returns the snapshot data for the state after these entries. Until a student writes the
+/// key-value service, jangada plays the state machine, whose state is a hash of the commands.
 pub(crate) fn state_after(entries: &[Entry]) -> String {
     let commands = entries.iter().map(|it| it.command.as_deref().unwrap_or_default());
     let hash = commands.fold(0, |hash, command| xxh3_64_with_seed(command.as_bytes(), hash));
@@ -49,8 +54,12 @@ impl Referee {
 
         // The whole log is the entries that the snapshot covers, followed by the reported entries.
         state.log = match (&reported.log, &state.snapshot) {
+            // Neither the log nor the snapshot has changed.
             (None, snapshot) if *snapshot == before.snapshot => before.log.clone(),
+            // Without a snapshot, the reported entries are the whole log.
             (Some(log), None) => Some(log.clone()),
+            // Otherwise join the two halves. If the log is omitted, its second half is the entries
+            // that followed the previous snapshot.
             (log, snapshot) => {
                 let rest = log.as_deref().unwrap_or(&before.log()[before.base()..]);
                 let covered: &[Entry] = match snapshot {
@@ -91,6 +100,8 @@ impl Referee {
 
     /// Checks that a new snapshot has the right data, and that the log does not grow without bound.
     pub(super) fn check_compaction(&self, Step { event, before, after, .. }: &Step<'_>) -> Verdict {
+        // A program with a key-value service chooses its own snapshot format, so the referee cannot
+        // check that program's data.
         if let Some(snapshot) = &after.snapshot
             && after.snapshot != before.snapshot
             && !self.mode.has_service()
@@ -103,6 +114,9 @@ impl Referee {
                 "has a {snapshot} whose data is `{data:.80}`, and not the state after entry {index}"
             );
         }
+
+        // The event `snapshot` tells the server to discard its entries up to `index`. Count how
+        // many of those it has kept.
         if let Event::Snapshot { index, .. } = **event {
             let kept = index.saturating_sub(after.base());
             let max_kept = if self.mode.is_relaxed { MAX_KEPT_ENTRIES } else { 0 };
@@ -125,6 +139,8 @@ pub(super) fn check_change(step: &Step<'_>) -> Verdict {
     let new = step.after.base();
 
     require!(new >= old, LATE_SNAPSHOT, "replaces its snapshot up to {old} with one up to {new}");
+
+    // `step.current()` is the received message, unless that message is from an earlier term.
     match (step.event, step.current()) {
         (&Event::Snapshot { index, .. }, _) => {
             require!(
@@ -138,6 +154,7 @@ pub(super) fn check_change(step: &Step<'_>) -> Verdict {
                 "does not keep exactly the entries that follow its snapshot"
             );
         }
+        // `check_install` checks this case.
         (_, Some((_, Message::InstallSnapshot { .. }))) => {}
         _ => require!(
             after.snapshot == before.snapshot,
@@ -165,6 +182,7 @@ pub(super) fn check_install(step: &Step<'_>, snapshot: &Snapshot) -> Verdict {
     let old = before.commit_index;
     let new = after.commit_index;
 
+    // `step.agrees()` says whether the server replies with success.
     require!(step.agrees(), INSTALL, "refuses the snapshot of its leader");
     require!(new >= old, LATE_SNAPSHOT, "lowers its commit_index from {old} to {new}");
 

@@ -91,10 +91,13 @@ fn check_higher(
         "sees the higher term {term} in {from}'s {name}, and is then a {role} in term {own_term}"
     );
 
-    // The server must not carry its old vote into the new term. An unchanged `voted_for` is
-    // acceptable only if it is empty, or names the sender of a request. That sender is either a
-    // candidate that has just been granted the vote, or the leader of the new term, for which a
-    // vote is harmless.
+    // The server must not carry its old vote into the new term. So `voted_for` may stay the same
+    // only in these cases:
+    //
+    // - It is empty.
+    // - It names the sender of this `RequestVote`, which has just been granted the vote again.
+    // - It names the sender of any other request. That sender already leads the new term, so a vote
+    //   for it is harmless.
     let is_request = message.agrees().is_none();
     let is_allowed = after.voted_for.is_none_or(|vote| is_request && vote == from);
     require!(
@@ -113,6 +116,7 @@ fn check_stale(step: &Step<'_>, message: &Message) -> Verdict {
     let is_unchanged = before.persistent() == after.persistent()
         && (before.role, before.commit_index) == (after.role, after.commit_index)
         && (&before.next_index, &before.match_index) == (&after.next_index, &after.match_index);
+    // `step.agrees()` says whether the server grants a vote or replies with success.
     let is_refused = is_unchanged && !step.agrees();
 
     let own_term = before.current_term;

@@ -41,9 +41,9 @@ pub(crate) struct Trial {
     /// Names the situation or the seed.
     pub(crate) origin: String,
     pub(crate) scenario: Scenario,
-    /// The number of final lines that heal the cluster and expect progress. Shrinking a failed
-    /// scenario keeps these lines. The value is `None` for a situation, because a situation has
-    /// expectations in its earlier lines too.
+    /// The number of final lines that heal the cluster and expect progress. A failed scenario is
+    /// *shrunk* to a small example by removing lines, but these final lines must stay. The value is
+    /// `None` for a situation, because a situation has expectations in its earlier lines too.
     pub(crate) closing: Option<usize>,
     /// Whether the trial is run twice, to check that the program is deterministic.
     pub(crate) is_repeated: bool,
@@ -145,10 +145,13 @@ impl Stage {
 impl Mode {
     /// Returns the mode for a scenario.
     ///
-    /// A comment in the scenario's first line may name a stage in backticks, and may contain
-    /// `--relaxed`. If it names no stage, a scenario with client calls gets the stage `kv`. Any
-    /// other scenario gets `snapshots` if the `declared` stages reach that far, and otherwise
-    /// `figure-8`.
+    /// The mode is relaxed if the scenario's first line is a comment that contains `--relaxed`. The
+    /// stage is the first of these that applies:
+    ///
+    /// 1. The stage that this comment names in backticks.
+    /// 2. `kv`, if the scenario has calls to the key-value service.
+    /// 3. `snapshots`, if the stages `declared` in the student's `exercise.toml` reach that far.
+    /// 4. `figure-8`.
     pub fn of_scenario(text: &str, declared: &[Stage]) -> Self {
         let comment = text.lines().next().filter(|line| line.starts_with('#')).unwrap_or_default();
 
@@ -181,7 +184,8 @@ impl Mode {
         let situations = self.stage.situations();
         let closing = self.closing();
 
-        // The seed is 0 for every situation.
+        // The seed is 0 for every situation. With two situations, for example, the trials 0 to 3
+        // have the seeds 0, 0, 1 and 2.
         let seed = (number + 1).saturating_sub(situations.len() as u64);
         let (origin, text, closing_lines) = match situations.get(number as usize) {
             Some((name, text)) => (format!("the situation {name}"), (*text).to_owned(), None),
@@ -199,9 +203,9 @@ impl Mode {
 
     /// Returns the lines that end all faults, and expect the cluster to work.
     fn closing(self) -> String {
-        // `expect progress` checks that a command is applied. Relaxed mode needs that check from an
-        // earlier stage on: it does not enforce figure 2, so equal logs alone do not show that the
-        // servers apply their entries.
+        // `expect progress` checks that a command is applied. Strict mode uses it from the stage
+        // `snapshots` on. Relaxed mode needs it from `replication` on: that mode does not enforce
+        // figure 2, so equal logs alone do not show that the servers apply their entries.
         let progress_stage = if self.is_relaxed { Stage::Replication } else { Stage::Snapshots };
 
         // Each group of lines is used in the given stage, and in all later stages.

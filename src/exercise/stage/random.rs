@@ -7,7 +7,8 @@ use rand_chacha::ChaCha8Rng;
 
 use crate::stage::Stage;
 
-/// The faults that each stage adds. `A` and `B` are replaced by random server IDs.
+/// The faults that each stage adds, as scenario lines. `A` and `B` are replaced by random server
+/// IDs. The prefix `try` lets the scenario continue if a command is refused.
 const FAULTS: [(Stage, &[&str]); 4] = [
     (
         Stage::Election,
@@ -52,6 +53,7 @@ const FAULTS: [(Stage, &[&str]); 4] = [
 /// Returns the text of a random scenario. The same stage and seed always give the same text.
 pub(crate) fn generate(stage: Stage, seed: u64) -> String {
     let rng = &mut ChaCha8Rng::seed_from_u64(seed);
+    // Give each stage its own random numbers for the same seed.
     rng.set_stream(stage as u64);
     let servers = [3, 3, 3, 4, 5, 5][rng.random_range(0..6)];
 
@@ -99,6 +101,7 @@ fn call(rng: &mut ChaCha8Rng, client: u32, round: i32) -> Option<String> {
         0 => format!("put {key} [{client}.{round}]"),
         1..4 => format!("append {key} [{client}.{round}]"),
         4..7 => format!("get {key}"),
+        // `retry` repeats the client's latest request, and `retry N` its request number `N`.
         7..10 => "retry".to_owned(),
         10 => format!("retry {}", rng.random_range(1..4)),
         _ => return None,

@@ -1,8 +1,8 @@
 //! Reads file content that was evicted from memory. The server provides a [`ChunkStore`] with the
 //! chunks of its durable snapshot, and a bounded cache keeps the most recently read ones.
 //!
-//! Each piece of a file is a chunk of its own. A file's *tail*, the bytes after its last piece, is
-//! stored in a block together with other files.
+//! A file consists of immutable *pieces*, followed by a short *tail*. In a snapshot, each piece is
+//! a chunk of its own. The tail is stored in a *block*, a chunk with the records of several files.
 //!
 //! Two more terms recur here:
 //!
@@ -40,9 +40,10 @@ const RECENT_PARTS: usize = 16;
 pub trait ChunkStore {
     /// Returns the bytes of a chunk, verified against its hash.
     ///
-    /// If a chunk cannot be read, a query that needs it is refused, and a command continues without
-    /// its bytes. The file store may then differ from its other replicas, so a server that gets the
-    /// chunk back restores the file store from a snapshot.
+    /// Returns `None` if the chunk cannot be read. A query that needs the chunk is then refused,
+    /// whereas a command continues without the bytes. Other replicas may have applied that command
+    /// with the bytes, so their state may differ from this one. A server that later recovers the
+    /// chunk therefore restores its file store from a snapshot.
     fn chunk(&self, id: &ContentHash) -> Option<Bytes>;
 
     /// Reads a byte range of a chunk, if that is cheaper than reading the whole chunk. The bytes
@@ -67,12 +68,16 @@ pub(crate) struct DurableBlock {
     pub(crate) last_change: u64,
     /// The version of the snapshot format in which the block was written.
     pub(crate) version: u32,
-    /// Whether the block ends at a block boundary, so that a later snapshot would end it at the
-    /// same file, whichever files follow. Only format versions 3 and 4 set this flag.
+    /// Whether a later snapshot may reuse the block as it is. That requires the block to have ended
+    /// at a *boundary*, a file that was picked by a hash of its UUID. A block that ended merely
+    /// because no file was left is written again, so that it can take in new files.
+    ///
+    /// Only format versions 3 and 4 set this flag. Later formats can tell from the last file alone.
     pub(crate) is_complete: bool,
 }
 
-/// An optional chunk store, with a cache of recent reads. Clones share both.
+/// An optional chunk store, with a cache of recent reads. Clones share both. Without a chunk store,
+/// the value is `None`, and all content stays in memory.
 #[derive(Clone, Default)]
 pub(crate) struct ChunkCache(Option<Rc<ReadThrough>>);
 
@@ -168,6 +173,8 @@ impl ChunkCache {
         };
 
         // Read only the necessary sectors, unless the whole piece is cached anyway.
+        // `Sectors::read` returns `None` if it has no checksums for the piece yet, or if the bytes
+        // do not match them.
         let id = piece.hash();
         let read = |range| chunks.chunk_range(&id, range);
         if recent.borrow().get(&id).is_none()
@@ -193,8 +200,11 @@ impl ChunkCache {
         }
     }
 
-    /// Checks that a piece is intact in the chunk store, bypassing the cache. A piece that is still
-    /// in memory is instead marked to be [written anew](Self::bytes_to_store) by the next snapshot.
+    /// Makes sure that a write can safely reuse a piece.
+    ///
+    /// An evicted piece is read from the chunk store, bypassing the cache, to check that it is
+    /// intact. A piece that is still in memory is not read. It is marked as reused instead, so that
+    /// it is [written anew](Self::bytes_to_store) from memory by the next snapshot.
     pub(crate) fn verify(&self, piece: &Rc<Piece>) -> Result<(), LostChunk> {
         if piece.bytes().is_none() {
             return self.read_piece(piece).map(drop);
@@ -240,8 +250,11 @@ impl ChunkCache {
     }
 
     /// Runs `step`, and lets its reads ask the chunk store even for chunks that are known to be
-    /// lost. Use this when the replicated state depends on the bytes that are read: another server
-    /// may have recovered such a chunk, and would then compute a different result.
+    /// lost. Each such chunk is requested at most once per log entry.
+    ///
+    /// Use this when the replicated state depends on the bytes that are read. Another server may
+    /// have recovered the chunk in the meantime, and would compute its state from the real bytes.
+    /// Asking again makes this server search for the chunk too, so that both get the same state.
     pub(crate) fn insisting<T>(&self, step: impl FnOnce() -> T) -> T {
         let Some(lost) = self.lost().filter(|lost| !lost.is_empty()) else { return step() };
         lost.is_insisting.set(true);
@@ -292,8 +305,9 @@ impl ChunkCache {
     ) -> Result<T, LostChunk> {
         let inner = self.0.as_ref().ok_or(LostChunk(id))?;
 
-        // Try to read only the part. Always try that for a lost chunk, since a part of it may be
-        // intact.
+        // The first request for a part of a chunk reads only that part, and a repeated request
+        // reads the whole chunk. A lost chunk cannot be read whole, but the part may be intact, so
+        // always try the part in that case.
         let should_read_whole =
             !inner.lost.contains(&id) && inner.recent.borrow_mut().should_read_whole(id);
         if !should_read_whole
@@ -379,8 +393,9 @@ impl fmt::Debug for ChunkCache {
     }
 }
 
-/// A queue of blocks that have become durable. The live store has yet to evict the tails of the
-/// files in these blocks from memory.
+/// A queue of blocks that have become durable. The frozen copy of the store that wrote the snapshot
+/// fills the queue. The live store, which applies entries, then evicts the tails of the files in
+/// these blocks from memory.
 pub(crate) type DurableBlocks = Rc<RefCell<VecDeque<DurableBlock>>>;
 
 #[cfg(test)]

@@ -1,21 +1,34 @@
 //! Keeps a file usable when some of its chunks are *lost*, which means corrupted beyond repair.
 //!
-//! A file's content keeps referring to a lost chunk by its ID, so the content is whole again as
-//! soon as the chunk store has that chunk. Until then, only reads of the lost bytes fail.
+//! A file's content consists of immutable *pieces*, followed by a short *tail*. On disk, each piece
+//! is a chunk of its own. The tail is in a *block*, a chunk with the records of several files. The
+//! content keeps referring to a lost chunk by its ID, so the content is whole again as soon as the
+//! chunk store has that chunk. Until then, only reads of the lost bytes fail.
+//!
+//! # Reads
 //!
 //! A failed read makes the server search for an intact copy of the chunk. If the search fails, the
-//! chunk is added to `LostChunks`, and ordinary reads no longer ask the chunk store for it. Only
-//! reads inside `ChunkCache::insisting` still do, once per log entry.
+//! chunk is added to `LostChunks`. Ordinary reads then no longer ask the chunk store for it, so
+//! that the search is not repeated. There are two exceptions:
+//!
+//! - A command whose result depends on the bytes *insists*: it asks once more, in case the chunk
+//!   has been recovered since. Such reads run inside `ChunkCache::insisting`.
+//! - A loss is *unconfirmed* if the server knows of it only from a snapshot that it has restored.
+//!   Reads ask for such a chunk until the server has searched for it itself.
+//!
+//! # Commands
 //!
 //! A command must not fail because of lost bytes. The server may be replaying a command that was
 //! acknowledged to its client before the loss. So the command has its usual effect on names and
 //! sizes. A hash that depends on the lost bytes becomes unknown. Where the command would have made
 //! a piece from the lost bytes, it makes a *placeholder*: an unreadable piece of the same length.
 //!
-//! A file's *tail* is the bytes after its last piece. A lagging server may still have a tail that
-//! all other servers have lost, and then install their snapshot. The lagging server must not put
-//! its tail back into the file, because the other servers may have applied commands without those
-//! bytes. It only sets the bytes aside, as a *former tail*, for the operator.
+//! # Former tails
+//!
+//! A lagging server may still have a tail that all other servers have lost, and then install their
+//! snapshot. The lagging server must not put its tail back into the file, because the other servers
+//! may have applied commands without those bytes. It only sets the bytes aside, as a *former tail*,
+//! which the operator gets with the list of corrupted files.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,8 +55,11 @@ pub(crate) struct LostChunks {
     /// sets this flag.
     pub(super) is_insisting: Cell<bool>,
     /// The lost chunks that were requested under `is_insisting` since the last log entry was
-    /// applied. After each search for a chunk, the server prepares the next entry again. Without
-    /// this set, that second attempt would start the same search again.
+    /// applied.
+    ///
+    /// This set prevents an endless loop. The server reads the bytes that an entry needs before it
+    /// applies the entry. If a read fails, the server searches for the chunk, and then repeats the
+    /// read. The repeated read must not start the same search again.
     asked_for: RefCell<BTreeSet<ContentHash>>,
     /// The subset of `ids` that a restored snapshot has marked as lost, but that this server has
     /// not yet searched for itself.
@@ -87,9 +103,12 @@ impl LostChunks {
         }
     }
 
-    /// Returns whether a read may ask the chunk store for this chunk. That is always allowed unless
-    /// the chunk's loss is confirmed. While `is_insisting` is set, even a lost chunk may be
-    /// requested once per log entry, and this call records that request.
+    /// Returns whether a read may ask the chunk store for this chunk. It may in three cases:
+    ///
+    /// - The chunk is not lost.
+    /// - The read is insisting, and is the first to insist on this chunk since the last log entry.
+    ///   This call then records the request.
+    /// - The chunk's loss is unconfirmed.
     pub(super) fn may_ask_for(&self, id: ContentHash) -> bool {
         if !self.contains(&id) {
             return true;
@@ -130,9 +149,11 @@ impl LostChunks {
         }
     }
 
-    /// Records that something was lost or recovered. The next snapshot then does not reuse whole
-    /// lists of chunks from the previous snapshot, because such a list may refer to a block that
-    /// the change has made outdated.
+    /// Records that something was lost or recovered.
+    ///
+    /// A snapshot normally reuses whole groups of unchanged blocks from the previous snapshot,
+    /// without looking at them. A loss or a recovery can make one of those blocks outdated, so the
+    /// next snapshot reuses no such group.
     pub(crate) fn note_change(&self) {
         self.changes.update(|changes| changes + 1);
     }
@@ -168,6 +189,7 @@ impl Piece {
     pub(super) fn placeholder(origin: [u64; 2], length: usize) -> Self {
         let origin = origin.map(u64::to_le_bytes);
         let id = blake3::derive_key("jangada placeholder", origin.as_flattened());
+        // The checksum of the lost bytes is not known, so 0 stands in for it.
         Self::stored(ContentHash(id), length, 0)
     }
 }
@@ -179,6 +201,8 @@ impl Content {
             return None;
         }
 
+        // Look for a lost piece. A piece that is still in memory is readable, whatever has happened
+        // to its chunk.
         let mut pieces = self.pieces_at(range.start).take_while(|placed| placed.start < range.end);
         let lost = pieces
             .find(|placed| placed.piece.bytes().is_none() && cache.is_lost(&placed.piece.hash()));
@@ -186,6 +210,8 @@ impl Content {
             return Some(placed.start.max(range.start));
         }
 
+        // Check the tail. Its own bytes may be intact although its block is corrupted, so try to
+        // read it.
         let (_, tail_start, _) = self.frozen();
         let is_in_lost_block = self.block().is_some_and(|block| cache.is_lost(&block.id));
         let is_tail_lost = range.end > tail_start && is_in_lost_block && self.tail(cache).is_err();
@@ -205,8 +231,8 @@ impl Content {
         })
     }
 
-    /// Returns this content's tail if it is a copy of the `lost` tail, which the checksums decide.
-    /// A failed read does not make the server start a repair.
+    /// Returns this content's tail, if the content has the checksum that `lost` records. The tail
+    /// is then a copy of the lost one. A failed read does not make the server start a repair.
     pub(crate) fn copy_of(&self, lost: &LostTail, cache: &ChunkCache) -> Option<Bytes> {
         let bytes = match &self.tail {
             Tail::InMemory(tail) => Bytes::copy_from_slice(&tail.bytes),
@@ -236,8 +262,9 @@ impl Content {
 
     /// Restores a tail that the snapshot marks as lost, as a reference into the corrupted block.
     pub(crate) fn restore_lost_tail(&mut self, tail: LostTail) {
-        // A snapshot reuses a block only if none of its files has changed after `last_change`.
-        // Every file has changed after index 0, so no snapshot will reuse this block.
+        // Only the block's ID matters here. The other fields have dummy values that keep later
+        // snapshots from reusing the block: with `last_change: 0`, the file appears to have changed
+        // since the block was written.
         let block = DurableBlock {
             id: tail.block,
             files: 1,
@@ -261,7 +288,8 @@ impl Content {
         let piece = if self.has_pieces() {
             Piece::placeholder([tail.checksum, 0], length)
         } else {
-            // The tail was the whole content, so its hash is known.
+            // The tail was the whole content, so its hash is known, and serves as the piece's ID.
+            // As in a placeholder, 0 stands in for the checksum.
             Piece::stored(tail.hash, length, 0)
         };
 

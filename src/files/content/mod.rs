@@ -1,14 +1,20 @@
 //! Holds the bytes of files and uploads, in memory or on disk.
 //!
 //! A [`Content`] is a list of immutable, or *frozen*, [`pieces`], followed by a small *tail* that
-//! collects appends. Copies and snapshots share the pieces. Once a durable snapshot has a piece,
-//! the piece is evicted from memory, and is read through the [`chunk_cache`]. Nothing here knows
-//! about file names or commands.
+//! collects appends. Copies and snapshots share the pieces. Nothing here knows about file names or
+//! commands.
+//!
+//! A snapshot stores each piece as a chunk of its own. It stores the tail in a *block*, a chunk
+//! with the records of several files. Once the snapshot is durable, the pieces and the tail are
+//! evicted from memory, and are read through the [`chunk_cache`].
 //!
 //! A content has two digests. Its *checksum* is cheap, and lets servers compare their states. Its
-//! *hash* is the blake3 hash that clients see. That hash can only be extended at its end, so an
-//! upload that will be appended to a file continues the hash of that file, its *base*. If the base
-//! changes in the meantime, the upload is *rebased*, and its pieces are hashed again.
+//! *hash* is the blake3 hash that clients see.
+//!
+//! The hash of a file can be extended with more bytes, but cannot be combined with a hash that was
+//! computed on its own. So an upload that will be appended to a file starts from the hash of that
+//! file, its *base*, and extends it as the data arrives. If the base changes in the meantime, the
+//! upload is *rebased*: it starts from the new hash, and its pieces are hashed again.
 //!
 //! A chunk on disk can be *lost*, which means corrupted beyond repair. Reads of its bytes then
 //! fail, but commands still succeed: a hash that depends on the lost bytes becomes *unknown*, and
@@ -46,8 +52,9 @@ pub(crate) const TAIL_BYTES: usize = 64 * 1024;
 /// few milliseconds. The value is lower in tests, whose uploads are small.
 pub(crate) const HASH_STEP_BYTES: usize = if cfg!(test) { 1 << 10 } else { 1 << 20 };
 
-/// The checksum of the tail is computed in blocks of this size. An append only processes the bytes
-/// after the last full block, so a small append does not have to checksum the whole tail again.
+/// The checksum of the tail is computed in sections of this size, which are unrelated to the blocks
+/// of a snapshot. An append only processes the bytes after the last full section, so a small append
+/// does not have to checksum the whole tail again.
 const CHECKSUM_BLOCK_BYTES: usize = 256;
 
 /// Bytes that only grow at the end: frozen pieces, then a tail that collects small appends, so that
@@ -180,7 +187,8 @@ impl Content {
         content
     }
 
-    /// Creates empty content for a part that is expected at this offset of a file.
+    /// Creates empty content for a part of a multipart upload. The part is hashed as if it began at
+    /// this offset of a file, so that its hash can be reused if it ends up there.
     pub(crate) fn at(offset: u64) -> Self {
         Self::hashed_by(TreeHash::at(offset))
     }
@@ -246,6 +254,8 @@ impl Content {
             };
             let length = (end - offset) as usize;
 
+            // Share a piece that is wanted whole. Otherwise make a new piece from the wanted bytes,
+            // or a placeholder if they are lost.
             let piece = match next {
                 Some(whole) if whole.piece.len() == length => whole.piece,
                 _ => Rc::new(match cache.insisting(|| self.read(offset, length, cache)) {
@@ -304,9 +314,12 @@ impl Content {
         self.frozen_mut().push(Rc::new(piece));
     }
 
-    /// If the last restored piece has completed a *run* (a group of 1024 pieces), replaces that run
-    /// with an identical run that was restored earlier. If deduplication waited for the end of the
-    /// file, a copy of a large file would hold all its own pieces in memory until then.
+    /// Deduplicates the latest *run* (a group of 1024 pieces) while this content is being restored.
+    ///
+    /// A snapshot describes each copy of a file in full. To let the copies share memory again,
+    /// `shared` remembers what has been restored so far. If the last piece has completed a run,
+    /// and `shared` has an identical run, that run replaces the new one. Doing this after each run
+    /// keeps a copy of a large file from holding all its own pieces until its restore ends.
     pub(crate) fn share_last_run(&mut self, shared: &mut Shared) {
         let frozen = self.frozen_mut();
         frozen.pieces.share_last_run(frozen.checksum, shared);
@@ -315,13 +328,16 @@ impl Content {
     /// Deduplicates the pieces of a completely restored content against those restored earlier.
     pub(crate) fn share_pieces(&mut self, shared: &mut Shared) {
         let Some(frozen) = &mut self.frozen else { return };
+
+        // First share the individual pieces after the last complete run.
         if frozen.pieces.len() > 1 {
             Rc::make_mut(frozen).pieces.share_rest(shared);
         }
 
-        // Two contents may have the same pieces but different hashes, for example if one hash is
-        // unknown. Mix the hash's start offset into the lookup key, so that each variant can be
-        // shared.
+        // Then try to share the whole list, together with its hash. `shared` remembers only one
+        // list per key, but equal lists can have different hashes: a hash may be unknown, or be
+        // that of a part at some offset. So mix that offset into the key, with `u64::MAX` for an
+        // unknown hash. Each variant then gets its own key.
         let checksum = checksum::mix(frozen.checksum, frozen.hash.offset().unwrap_or(u64::MAX));
         shared.contents.share(frozen, checksum, |original, restored| {
             (original.hashed, &original.hash) == (restored.hashed, &restored.hash)
@@ -528,9 +544,14 @@ impl Content {
     /// Returns the blake3 hash of the whole content, without reading from disk.
     pub(crate) fn hash(&self) -> ContentHash {
         match (&self.tail, self.only_piece()) {
+            // The hash was recorded when the tail was evicted.
             (Tail::OnDisk(tail), _) => tail.hash,
+            // A single piece is the whole content, so the piece's own hash is the result.
             (_, Some(only)) if !self.is_hashed() => only.hash(),
+            // The tail is the whole content.
             (Tail::InMemory(tail), _) if self.frozen.is_none() => tail.hash(),
+            // Extend the hash of the pieces with the tail. An empty cache has no chunk store, and
+            // so never reads from disk.
             (Tail::InMemory(_), _) => self.tree_hash(&ChunkCache::default()).finish(),
         }
     }
@@ -561,6 +582,8 @@ impl Content {
         let Some(added) = other.frozen.take().filter(|frozen| !frozen.pieces.is_empty()) else {
             return self.append_to_tail(&other.tail_buffer().bytes);
         };
+
+        // Pieces cannot follow a tail, so turn this content's tail into a piece first.
         self.freeze();
         let frozen = self.frozen_mut();
         if frozen.pieces.is_empty() {
@@ -571,6 +594,8 @@ impl Content {
                 frozen.push(placed.piece);
             }
         }
+
+        // The hash of `other` began with this content's bytes, so it covers all pieces.
         frozen.hash = added.hash.clone();
         frozen.hashed = frozen.pieces.len();
         self.tail = other.tail;
@@ -718,7 +743,8 @@ impl TailBuffer {
         }
     }
 
-    /// Appends `data`, and extends the running checksum by each block that becomes full.
+    /// Appends `data`, and extends the running checksum by each section of `CHECKSUM_BLOCK_BYTES`
+    /// that becomes full.
     fn add(&mut self, data: &[u8]) {
         self.hash.take();
         let checksummed_len = self.bytes.len() / CHECKSUM_BLOCK_BYTES * CHECKSUM_BLOCK_BYTES;

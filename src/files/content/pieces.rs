@@ -14,8 +14,8 @@ use super::sharing::Shared;
 use super::subtree::Subtree;
 use crate::protocol::metadata::ContentHash;
 
-/// How many pieces a run has. A snapshot describes each run in a block of its own, because the
-/// largest files have more pieces than one block can describe.
+/// How many pieces a run has. A snapshot describes each run in a *block* (a chunk of records) of
+/// its own, because the largest files have more pieces than one block can describe.
 pub(crate) const RUN_PIECES: usize = 1024;
 
 /// A piece, and its offset in the content.
@@ -110,6 +110,8 @@ impl Pieces {
                 None => count_before(&self.last),
                 Some(RunPieces::Shared(pieces)) => count_before(pieces),
                 Some(RunPieces::Stored(pieces)) => {
+                    // The compact form has no end offsets, so find the last piece that starts at or
+                    // before the offset.
                     pieces.partition_point(|it| it.start <= offset) - 1
                 }
             };
@@ -131,9 +133,11 @@ impl Pieces {
         }
     }
 
-    /// If the last piece has completed a run, replaces that run with an identical one from
-    /// `shared`, which holds what the current restore has built so far. `checksum` is the checksum
-    /// of all pieces in this list, and serves as the lookup key.
+    /// Lets copies of a file share their runs again while they are restored from a snapshot.
+    ///
+    /// `shared` holds what the restore has built so far. If the last piece has completed a run, and
+    /// `shared` has an identical run, that run replaces the new one. `checksum` is the checksum of
+    /// all pieces in this list, and serves as the lookup key.
     pub(crate) fn share_last_run(&mut self, checksum: u64, shared: &mut Shared) {
         if self.last.is_empty()
             && let Some(run) = self.runs.last_mut()

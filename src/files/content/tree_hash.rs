@@ -6,9 +6,15 @@
 //! the number of chunks. For example, 13 chunks form subtrees of 8, 4 and 1 chunks. This state is a
 //! few hundred bytes, whereas `blake3::Hasher` reserves 2 KiB for the largest possible input.
 //!
-//! A chunk's hash depends on its offset, but not on what comes before it. So the parts of a file
-//! can be hashed separately, and their hashes joined, if their offsets are known and are multiples
-//! of the chunk size.
+//! blake3 hashes the root of the tree differently from all other nodes. While more data may follow,
+//! this type therefore postpones any step that could turn out to be the root:
+//!
+//! - If the input is exactly one chunk, that chunk stays unhashed.
+//! - If the input is exactly 2, 4, 8, ... chunks, its two halves stay unjoined.
+//!
+//! A chunk's hash depends on its offset, but not on what comes before it. So the *parts* of a
+//! multipart upload can be hashed separately, and their hashes joined later. For that, each part's
+//! offset in the file must be known, and be a multiple of the chunk size.
 //!
 //! A hash can also be *unknown*, for example because some of the bytes could not be read. An
 //! unknown hash stays unknown whatever is added to it.
@@ -35,8 +41,8 @@ const OFFSETS: RangeInclusive<u64> = 2 * CHUNK_LEN as u64..=1 << 62;
 /// An incremental hash. Equal bytes give equal values, however they were split between updates.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct TreeHash {
-    /// The hashes of the complete subtrees, in order. The last two are joined only when more data
-    /// follows, because the join at the root is computed differently.
+    /// The hashes of the complete subtrees, in order. Two subtrees that make up the whole input are
+    /// joined only when more data follows, because their parent may be the root.
     subtrees: Vec<ChainingValue>,
     /// The number of the first chunk: 0, except in a part. [`UNKNOWN`] marks an unknown hash.
     start: u64,
@@ -80,9 +86,12 @@ impl TreeHash {
         if !self.is_known() {
             return;
         }
+
+        // Nothing precedes a part at offset 0, so its hash is the result.
         if part.start == 0 {
             return self.clone_from(part);
         }
+
         for (subtree, chunks) in part.subtrees.iter().zip(subtree_sizes(part.start, part.chunks)) {
             self.push_subtree(*subtree, chunks);
         }
@@ -109,7 +118,9 @@ impl TreeHash {
             self.push(&chunk);
         }
 
-        // Hash the complete chunks, in the largest subtrees that their offsets allow.
+        // Hash the complete chunks, in subtrees that are as large as possible. A subtree must start
+        // at a multiple of its own size. After 12 chunks, for example, it can have at most 4
+        // chunks.
         while data.len() >= CHUNK_LEN {
             // `max_subtree_len` returns `None` at offset 0, which allows a subtree of any length.
             let subtree_len = match max_subtree_len(self.chunks * CHUNK_LEN as u64) {
@@ -205,6 +216,7 @@ impl TreeHash {
     /// Adds the hash of a subtree of `chunks` chunks. Joins that were postponed are done first,
     /// since none of them can be the root once more data follows.
     fn push_subtree(&mut self, subtree: ChainingValue, chunks: u64) {
+        // `subtree_sizes` gives the subtrees that remain after all possible joins.
         while self.subtrees.len() > subtree_sizes(self.start, self.chunks).count() {
             self.join();
         }
@@ -221,10 +233,12 @@ impl TreeHash {
 }
 
 /// Splits the chunks from `start` to `end` into the largest possible subtrees, and returns their
-/// sizes in chunks. If `start` is 0, there is one subtree for each bit that is set in `end`.
+/// sizes in chunks. If `start` is 0, there is one subtree for each bit that is set in `end`. For
+/// example, `0..13` gives 8, 4 and 1, whereas `2..13` gives 2, 4, 4 and 1.
 fn subtree_sizes(mut start: u64, end: u64) -> impl Iterator<Item = u64> {
     std::iter::from_fn(move || {
-        // A subtree's size is a power of two that fits into the rest, and that divides its start.
+        // A subtree's size is a power of two. It must not exceed the number of remaining chunks,
+        // and `start` must be a multiple of it.
         let largest_fitting = (end - start).checked_ilog2()?;
         let size = 1 << largest_fitting.min(start.trailing_zeros());
         start += size;

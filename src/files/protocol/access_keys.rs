@@ -1,6 +1,7 @@
-//! The access keys of the S3 API, and the rights that they grant in buckets. The secret of an
-//! access key is derived from a root key that is not in the log, so no snapshot or backup contains
-//! it.
+//! The access keys of the S3 API, and the rights that they grant in buckets.
+//!
+//! The store does not hold the secret of an access key. Each server derives that secret from its
+//! *root key*, which is not in the log. So no snapshot or backup contains the secret.
 
 use std::collections::BTreeMap;
 

@@ -3,6 +3,13 @@
 //!
 //! The settings are stored apart from the bucket's *record*, the file that keeps an empty bucket in
 //! existence. Any writer may delete the record, but only an administrator may change the settings.
+//!
+//! S3 clients configure a bucket with documents, each under a *subresource*, which is a URL
+//! parameter such as `?lifecycle`. Different documents can describe the same setting, and some
+//! tools expect to read back exactly what they have put. So the client's original text, the
+//! *wording*, is kept beside the settings in `s3_wording`. It has no effect on the store.
+//!
+//! As in S3, the *key* of a file is its name without the bucket and the `/`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,8 +24,8 @@ use super::tags::{MAX_BUCKET_TAGS, check_tags};
 
 /// A marker value in `BucketSettings::s3_wording`. In S3, a new bucket has some configuration
 /// documents by default, such as its ownership controls. This value records that a client has
-/// deleted such a document. It is the only wording that is kept once a bucket has no other
-/// settings.
+/// deleted such a document, so that the document is reported as missing. All other wordings are
+/// dropped once a bucket's settings are back at their defaults, but this marker stays.
 pub const DELETED: &str = "deleted";
 /// The maximum number of items in each list of a bucket's settings.
 const MAX_RULES: usize = 100;
@@ -179,6 +186,7 @@ impl BucketSettings {
 /// Returns whether S3 allows a bucket name. The name must be valid in DNS, and be neither an IP
 /// address nor Punycode.
 pub fn is_bucket_name(name: &str) -> bool {
+    // A DNS label is the text between two dots. It must not begin or end with a `-`.
     let is_label = |label: &str| {
         !label.is_empty()
             && label.trim_matches('-') == label

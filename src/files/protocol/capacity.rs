@@ -7,10 +7,13 @@ use super::limits::Limits;
 
 /// How much a store may hold.
 ///
-/// Below the feature level [`ATTRIBUTES`](crate::FeatureLevel::ATTRIBUTES), the store's [`Limits`]
-/// apply instead. When the store reaches that level, the limits that still have their default
-/// values rise to the defaults of this type. From then on, a [command](crate::Command::SetCapacity)
-/// can change them.
+/// A store has a capacity from the feature level [`ATTRIBUTES`](crate::FeatureLevel::ATTRIBUTES)
+/// on, and a [command](crate::Command::SetCapacity) can then change it. Below that level, the
+/// fields with the same names in the store's fixed [`Limits`] apply instead.
+///
+/// When the store reaches the level, those fields become its first capacity. A field that still has
+/// the default of `Limits` rises to the higher default of this type. For example, a `file_bytes` of
+/// 1 GiB becomes 1 TiB, whereas any other value stays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Capacity {

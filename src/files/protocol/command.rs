@@ -8,6 +8,9 @@
 //! Content that is too large for one entry is *staged*: sent chunk by chunk into an *upload*, which
 //! a later command consumes. "Answered with `X`" names the variant of `Answer` that a successful
 //! command returns.
+//!
+//! A *multipart upload* is something else: S3's way to send a file as numbered *parts*, which a
+//! final command joins. A single part that is too large for one entry is itself staged.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -249,11 +252,12 @@ pub enum Command {
         /// Its name, without a `/`.
         name: String,
     },
-    /// Does what [`Stage`](Self::Stage) does, for an upload that is to become a part.
+    /// Does what [`Stage`](Self::Stage) does, for content that is to become one part of a multipart
+    /// upload.
     StagePart {
-        /// The upload.
+        /// The staged upload, not the multipart upload.
         upload: Uuid,
-        /// The offset of the chunk in the upload, in bytes.
+        /// The offset of the chunk in the staged upload, in bytes.
         offset: u64,
         /// The offset that the part is expected to have in the final file, as in the later
         /// [`PutPart`](Self::PutPart). It lets the store hash the chunks as they arrive.
@@ -297,8 +301,9 @@ pub enum Command {
     /// Joins parts into a file, and ends their upload. Answered with `Written`.
     ///
     /// A repeated command gets the same answer, as long as the joined file still exists under its
-    /// name. That holds even if the file conditions of an enclosing [`When`](Self::When) no longer
-    /// hold.
+    /// name. The repetition succeeds even if the file conditions of an enclosing
+    /// [`When`](Self::When) now fail. For example, the first attempt has itself made the condition
+    /// "the file does not exist" false.
     CompleteMultipart {
         /// The upload.
         upload: Multipart,
@@ -381,13 +386,15 @@ pub enum Command {
     /// Revokes a token, unless it is the last administrator token. Only a server can send this.
     /// Answered with `Done`.
     RevokeToken {
-        /// The token, which may come from a token file.
+        /// The token. It need not be in the store: it may come from a server's local token file.
         token: Box<BearerToken>,
-        /// The hashes of the administrators in the server's token file.
+        /// The hashes of the administrator tokens in the server's token file. The store cannot read
+        /// that file, but must know whether another administrator token remains.
         administrators: Vec<String>,
     },
-    /// Records that a procedure is unfinished, and replaces any record with the same name. Only a
-    /// server can send this. Answered with `Done`.
+    /// Records that a *procedure*, an operator's multi-step command such as a restore, is
+    /// unfinished. Replaces any record with the same name. Only a server can send this. Answered
+    /// with `Done`.
     RecordProcedure {
         /// The procedure.
         procedure: Box<Procedure>,
@@ -398,8 +405,9 @@ pub enum Command {
         /// The name of the procedure.
         name: String,
     },
-    /// Records a revocation that another cluster has made. It removes no access that this store
-    /// grants. Only a server can send this. Answered with `Done`.
+    /// Records that an administrator of another cluster has removed some access, such as an access
+    /// key, so that a restore does not grant it again. The command removes no access that this
+    /// store already grants. Only a server can send this. Answered with `Done`.
     RecordRevocation {
         /// What was revoked.
         revocation: Revocation,
@@ -437,8 +445,9 @@ pub struct IdempotencyKey {
     /// The client's ID: a random number, or a hash of its name. An ID of
     /// [`ONE_SHOT`](Self::ONE_SHOT) or more means that the client makes no other request.
     pub client: u64,
-    /// The client's number for the request. It must be less than [`KEY_WINDOW`] below the highest
-    /// number that this client has used, because the store forgets older numbers.
+    /// The client's number for the request. The store remembers only the [`KEY_WINDOW`] numbers up
+    /// to the highest one that this client has used, and a request must not have an older number.
+    /// With a window of 128, a client that has used 200 can still use or repeat 73, but not 72.
     pub serial: u64,
     /// A hash of the request. A different request that reuses the number is refused.
     pub fingerprint: u64,
@@ -584,7 +593,8 @@ impl Command {
     /// Returns whether this command must not be part of a batch. There are three reasons:
     ///
     /// - It may change many files.
-    /// - It may complete an upload, which the batch could then use before it is hashed.
+    /// - It may stage the last chunk of an upload. A later command of the batch could then use the
+    ///   upload, although the store hashes uploads before it applies the entry that uses them.
     /// - It changes state that a failed batch does not roll back.
     pub(crate) fn is_barred_from_batches(&self) -> bool {
         let command = self.innermost();
@@ -695,6 +705,7 @@ impl Command {
             | Self::Put { upload: None, .. }
             | Self::StagePart { .. }
             | Self::PutPart { staged: None, .. } => true,
+            // A batch may have data if each command that claims some of it may have data.
             Self::Batch { parts } => {
                 parts.iter().all(|part| part.bytes == 0 || part.command.takes_data())
             }

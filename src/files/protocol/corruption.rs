@@ -52,7 +52,8 @@ pub struct Dependency<'a> {
     pub is_copied: bool,
 }
 
-/// Returns the stored bytes that a command copies or appends to.
+/// Returns the stored bytes that a command copies or appends to. A client checks them for
+/// corruption before it sends the command.
 pub fn dependencies(command: &Command) -> Vec<Dependency<'_>> {
     const ALL: Range<u64> = 0..u64::MAX;
     match command.innermost() {

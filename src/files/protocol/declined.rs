@@ -1,15 +1,16 @@
 //! Refusals that are decided before a command reaches the store, and that the store must still
 //! remember for retries.
 //!
-//! Some refusals bypass the store's deduplication of retries. A server refuses content that is too
-//! large before the content is sent. A command above the feature level is refused before its
-//! session is looked up. But all attempts of one request must get the same response. It would be
-//! wrong to report a refusal if an earlier attempt has succeeded, or if a later attempt still
-//! could.
+//! All attempts of one request must get the same response. It would be wrong to report a refusal if
+//! an earlier attempt has succeeded, or if a later attempt still could. The store normally ensures
+//! this by remembering its first response. But some refusals are never remembered:
 //!
-//! So the client sends a *stand-in*: a command that changes nothing, with the same idempotency key
-//! or serial number as the refused command. Whichever of the two commands is logged first decides
-//! the response to both.
+//! - A server refuses content that is too large before the content is sent.
+//! - The store refuses a command above the feature level before it looks up the session.
+//!
+//! After such a refusal, the client sends a *stand-in*: a command that changes nothing, with the
+//! same idempotency key or serial number as the refused command. Whichever of the two commands is
+//! logged first decides the response to both.
 //!
 //! The stand-in appends to a file that cannot exist, and the name of that file encodes the refusal.
 //! Every release answers it with [`Refusal::NoSuchFile`] and remembers that, so it needs no feature
@@ -32,6 +33,8 @@ const MAX_DETAIL: usize = 400;
 /// Returns whether this command is a stand-in.
 pub(super) fn is_stand_in(command: &Command) -> bool {
     let Command::Append { file } = command else { return false };
+    // A stand-in's file reference is `//declined:...`. The first `/` says that the rest is an exact
+    // name, and the second belongs to `PREFIX`.
     file.strip_prefix('/').is_some_and(|name| name.starts_with(PREFIX))
 }
 
@@ -59,7 +62,8 @@ impl Refusal {
     }
 }
 
-/// The methods of [`Refusal`] that are for the other crates, and not for programs.
+/// The methods of [`Refusal`] that only the other crates of the workspace use. They are not part of
+/// the public API.
 #[ext(RefusalExt)]
 pub impl Refusal {
     /// Returns a command that changes nothing, and is answered with this refusal. If the refusal is

@@ -1,7 +1,15 @@
-//! An envelope precedes a request in its log entry, and holds the fields that the client cannot be
-//! trusted to set: the time, the author and the scope. The whole content of an entry is its
-//! *payload*: an optional envelope, then an operation, then any data. There are three kinds of
-//! envelope, which differ in their first byte.
+//! An *envelope* is a header that a server puts before a client's request in the log. It holds the
+//! fields that the client cannot be trusted to set:
+//!
+//! - The leader's time.
+//! - The *author*: the token or key with which the client authenticated.
+//! - The *scope*: the name prefixes that the client is limited to, if any.
+//!
+//! The whole content of a log entry is its *payload*: an optional envelope, then an operation, then
+//! any data. An *operation* is usually a *request*, which carries a command. Other operations open
+//! a session or renew a lock, for example.
+//!
+//! There are three kinds of envelope, which differ in their first byte.
 //!
 //! | feature level | bytes |
 //! |---|---|
@@ -9,13 +17,13 @@
 //! | 4 | 126, that time, one byte of length, and an [`Author`] in postcard |
 //! | 5 | 125, that time, the author's length (0 if none), the author, and a [`Scope`] in postcard |
 //!
-//! Only a client with a *scope*, which limits it to certain name prefixes, uses the last kind. That
-//! envelope precedes all of the client's operations, not only its requests.
+//! The first two kinds precede only requests. The last kind is only for clients with a scope, and
+//! precedes all of their operations.
 //!
 //! An envelope [raises the store's feature level](super::operation::raise_level) to the level in
-//! the table, so an envelope is valid whatever the store's level was before. If envelopes required
-//! that level instead, a leader that has not yet applied all entries could not know whether it may
-//! use them.
+//! the table, instead of requiring that level. An envelope is thus valid whatever the store's level
+//! was before. This matters because a leader may not have applied all entries yet, and so cannot
+//! know which level the store will have when it applies the new entry.
 
 use bytes::Bytes;
 
@@ -55,6 +63,7 @@ impl<'a> Envelope<'a> {
         let (nanos, author, rest) = match payload.split_first_chunk::<TIME_END>() {
             Some(([TIMED, nanos @ ..], rest)) => (nanos, None, rest),
             Some(([ATTRIBUTED, nanos @ ..], [length, rest @ ..])) => {
+                // If the author is cut short, `rest` becomes empty, and fails the check below.
                 let (author, rest) =
                     rest.split_at_checked(usize::from(*length)).unwrap_or_default();
                 (nanos, Some(author), rest)
@@ -109,6 +118,8 @@ impl Scope<'_> {
     pub fn confine_command(self, payload: &[u8]) -> Bytes {
         let Envelope { author, end, .. } = Envelope::of(payload);
         let author = author.unwrap_or_default();
+
+        // The envelope starts with its marker, a time of zero, and the length of the author.
         let mut start = [0; TIME_END + 1];
         start[0] = SCOPED;
         start[TIME_END] = author.len() as u8;
@@ -134,9 +145,10 @@ impl Author<'_> {
     /// has supplied. Other operations, and large chunks of uploads, are returned unchanged.
     pub fn attribute(&self, payload: Bytes) -> Bytes {
         match &payload[Envelope::of(&payload).end..] {
-            // An operation begins with its variant number, a varint that needs only one byte. With
-            // an overlong encoding, such as `0x82 0x00` for 2, a request would not be recognized
-            // below, and would get no author. Replace such a payload with an empty, invalid one.
+            // Stop a client from hiding its authorship. `is_request` looks only at the first byte,
+            // which is the operation's variant number. But postcard also accepts that number padded
+            // to several bytes, such as `0x82 0x00` for 2. Such a request would be applied without
+            // an author, so replace it with an empty, invalid payload.
             [0x80..=0xff, ..] => Bytes::new(),
             request if is_request(request) && !is_chunk(&payload) => {
                 [&self.envelope::<Vec<u8>>(), request].concat().into()
@@ -148,9 +160,10 @@ impl Author<'_> {
 
 /// Adds the leader's time to a payload, before it is logged.
 ///
-/// If the payload has an envelope with an author or a scope, the time is written into it. A request
-/// without an envelope gets a new envelope, unless it is a large chunk of an upload, which needs no
-/// time and should not be copied. Any other payload is returned unchanged.
+/// - If the payload has an envelope with an author or a scope, the time is written into it.
+/// - A request without an envelope gets one with only the time. The exception is a large chunk of
+///   an upload, which needs no time, and would be expensive to copy.
+/// - Any other payload is returned unchanged.
 pub fn timed(payload: Bytes, now: Timestamp) -> Bytes {
     let nanos = now.nanos().to_le_bytes();
     let has_author_or_scope = matches!(

@@ -25,9 +25,9 @@ pub const MAX_PAGE: usize = 500;
 /// The most commands of one [`Command::Batch`](crate::Command::Batch).
 pub const MAX_BATCH: usize = 64;
 
-/// The most files that one [`Command::RenameFolder`](crate::Command::RenameFolder) renames. Even
-/// with the longest names, one answer to [`Query::Changes`](crate::Query::Changes) holds all of
-/// these changes.
+/// The most files that one [`Command::RenameFolder`](crate::Command::RenameFolder) renames. The
+/// limit is low enough that one answer to [`Query::Changes`](crate::Query::Changes) can report all
+/// of the renames, even with the longest names.
 pub const MAX_FOLDER: usize = 1000;
 
 /// The most versions that one [`Command::IfVersion`](crate::Command::IfVersion) names.
@@ -70,9 +70,11 @@ pub const MAX_LISTING: usize = 1000;
 /// The most parts of one [upload](crate::Command::BeginMultipart).
 pub const MAX_PARTS: usize = 10_000;
 
-/// The maximum number of bytes that are rehashed when parts are joined. A part must be rehashed if
-/// it was hashed for a different offset than the one it gets. Beyond this limit, the hash of the
-/// file is [unknown](crate::ContentHash::UNKNOWN).
+/// The maximum number of bytes that are rehashed when the parts of a multipart upload are joined.
+///
+/// The hash of a part depends on its offset in the file. A part is hashed on arrival for the offset
+/// that the client expects, and must be rehashed if it ends up elsewhere. If such parts exceed this
+/// limit, the hash of the file is [unknown](crate::ContentHash::UNKNOWN).
 pub const MAX_REHASH: u64 = 64 << 20;
 
 /// How long a [multipart upload](crate::Command::BeginMultipart) is kept after its last part.
@@ -85,8 +87,8 @@ pub const MAX_ACCESS_KEYS: usize = 1000;
 /// all of these deletions.
 pub const MAX_EXPIRED: usize = MAX_FOLDER;
 
-/// The maximum number of ages in one entry. An age tells a future leader how long ago a lock was
-/// renewed.
+/// The maximum number of lock ages in one log entry. A lock's *age* is the time since its last
+/// renewal. The leader logs the ages, so that a later leader knows when the locks expire.
 pub const MAX_AGES: usize = 1024;
 
 /// The limits of the store. They must be equal on all servers, because a refusal is part of the
@@ -165,9 +167,10 @@ pub struct HistoryLimits {
     /// The maximum total size of the deleted or replaced files that are kept. The oldest are
     /// forgotten first. Default 256 MiB.
     pub bytes: u64,
-    /// The share of `bytes` that cannot be evicted from memory. That is the tail of each removed
-    /// file, unless a snapshot already had it. A tail is up to 64 KiB at the end of a file, and so
-    /// the whole of most files. Default 256 MiB.
+    /// The maximum memory for the *tails* of the deleted or replaced files. A tail is up to 64 KiB
+    /// at the end of a file, and so the whole of most files. Unless a snapshot already had it, the
+    /// tail of a removed file cannot be evicted from memory. Tails also count towards `bytes`.
+    /// Default 256 MiB.
     pub tail_bytes: u64,
 }
 

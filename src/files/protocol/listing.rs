@@ -91,7 +91,8 @@ impl Selection {
     }
 }
 
-/// The methods of [`Folder`] that are for the other crates, and not for programs.
+/// The methods of [`Folder`] that only the other crates of the workspace use. They are not part of
+/// the public API.
 #[ext(FolderExt)]
 pub impl Folder {
     /// Returns a folder that takes its modification time from its `first` file.

@@ -1,5 +1,5 @@
 //! Decodes log entries for code that inspects a log without applying it, such as the model that
-//! checks the store in a simulation.
+//! checks the store in a simulation. A *payload* is the bytes of one log entry.
 
 use bytes::Bytes;
 use uuid::Uuid;
@@ -30,6 +30,7 @@ pub fn request_of(payload: &Bytes) -> Option<LoggedRequest> {
 }
 
 /// How the file store would interpret a log entry's payload, which may come from any state machine.
+/// A server samples its log in this way to tell whether the log belongs to a file store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Sample {
     /// The payload opens a session.
@@ -59,7 +60,7 @@ pub fn sample_of(payload: &Bytes) -> Sample {
     }
 }
 
-/// If a payload expires multipart uploads, returns its time.
+/// If a payload drops abandoned multipart uploads, returns the time by which it judges their age.
 pub fn expiry_of(payload: &Bytes) -> Option<Timestamp> {
     match Operation::decode(payload).ok()? {
         (Operation::ExpireMultiparts { now }, _) => Some(now),
@@ -67,8 +68,8 @@ pub fn expiry_of(payload: &Bytes) -> Option<Timestamp> {
     }
 }
 
-/// If a payload applies the expiry rules of buckets, returns its time, and the files and uploads
-/// that it names.
+/// If a payload applies the expiry rules of buckets, returns the time at which it evaluates the
+/// rules, and the files and uploads that it proposes to delete.
 pub fn expiry_by_rules_of(payload: &Bytes) -> Option<(Timestamp, Vec<Uuid>)> {
     match Operation::decode(payload).ok()? {
         (Operation::ExpireByRules { now, due }, _) => Some((now, due)),

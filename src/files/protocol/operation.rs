@@ -2,8 +2,8 @@
 //!
 //! A payload has up to three parts:
 //!
-//! 1. An optional *envelope*, with the leader's time, the author, and the client's *scope* (the
-//!    name prefixes that the client is limited to).
+//! 1. An optional *envelope*, with the leader's time, the *author* (the client's token or key), and
+//!    the client's *scope* (the name prefixes that the client is limited to).
 //! 2. The *header*, which is an [`Operation`] encoded by postcard. Its first byte is the number of
 //!    the variant, so many operations can be recognized without decoding them.
 //! 3. The *data*, which is raw file content.
@@ -80,8 +80,10 @@ pub(crate) enum Operation<R = Request> {
     },
     /// Expires locks. Each is given by its file's uuid and the index of its last renewal.
     Expire(Vec<(Uuid, u64)>),
-    /// Log indexes, each with how many milliseconds ago it was applied; see `report_ages`.
+    /// Tells later leaders how long ago locks were renewed. Each pair is the log index of a
+    /// renewal, and how many milliseconds ago it was applied.
     Ages(Vec<(u64, u64)>),
+    /// Raises the feature level, and optionally opens a session in the same entry.
     RaiseLevel {
         level: FeatureLevel,
         opens_session: bool,
@@ -120,6 +122,7 @@ pub fn close_session(session: u64) -> Bytes {
 /// [`Refusal::LockLost`]. Logging it twice is harmless, so it needs no session. Lock holders
 /// therefore never evict the sessions of other clients, however many holders there are.
 pub fn renew(token: LockToken) -> Bytes {
+    // The zeros reserve room for the cluster's uuid, which the leader fills in.
     Operation::<()>::Renew { cluster: ClusterId::default(), token }.encode(&[])
 }
 
@@ -181,8 +184,9 @@ pub fn command_of(payload: &Bytes) -> Option<Command> {
 /// Returns the payload with which a leader tells its successors how much of the locks' TTLs has
 /// elapsed.
 ///
-/// `ages` has at most [`MAX_AGES`] ascending log indexes, each with how many milliseconds ago that
-/// entry was applied. The store keeps the last report, but does not act on it.
+/// `ages` has at most [`MAX_AGES`] pairs, in ascending order of their log indexes. Each pair is the
+/// log index of a lock's last renewal, and how many milliseconds ago that entry was applied. The
+/// store keeps the last report, but does not act on it.
 pub fn report_ages(ages: Vec<(u64, u64)>) -> Bytes {
     Operation::<()>::Ages(ages).encode(&[])
 }
@@ -242,6 +246,8 @@ pub fn with_cluster(payload: Bytes, cluster: Uuid) -> Bytes {
     let start = Envelope::of(&payload).end;
     let is_long_enough = payload.len() > start + size_of::<ClusterId>();
     let has_cluster_field = is_long_enough && WITH_CLUSTER.contains(&payload[start]);
+
+    // A large chunk of an upload concerns no lock, and would be expensive to copy.
     if !has_cluster_field || is_chunk(&payload) {
         return payload;
     }
@@ -311,6 +317,7 @@ impl Request {
     /// Wraps the request in the simplest kind of operation that can carry it.
     fn operation(&self, key: Option<IdempotencyKey>) -> Operation<&Self> {
         if self.command.level() > FeatureLevel::FIRST {
+            // The zeros reserve room for the cluster's uuid, which the leader fills in.
             return Operation::WithCluster { cluster: ClusterId::default(), key, request: self };
         }
         match key {
@@ -354,7 +361,8 @@ impl Operation {
             postcard::take_from_bytes::<Self>(front).map_err(|_| malformed())?;
         let header_len = front.len() - rest.len();
 
-        // Operations of feature levels 1 and 2 have a lower limit, which applies per command.
+        // Operations of feature levels 1 and 2 have a lower limit of `MAX_HEADER` per command. For
+        // example, the header of a batch of three commands may have 24 KiB.
         let is_short = header_len <= MAX_HEADER * operation.commands().min(MAX_BATCH);
         let is_too_long = !is_short && operation.level() < FeatureLevel::ATTRIBUTES;
         if is_too_long || !operation.is_well_formed() {
@@ -378,8 +386,10 @@ impl Operation {
         }
     }
 
-    /// Applies a client's scope. Refuses operations that only servers may send, and translates the
-    /// client's session ID and idempotency key into those that the store uses for this scope.
+    /// Applies a client's scope, and refuses operations that only servers may send.
+    ///
+    /// A client with a scope must not be able to use the sessions or idempotency keys of others. So
+    /// if it chooses those numbers itself, they are replaced with values derived from its token.
     #[cold]
     fn confine(&mut self, scope: Scope<'_>) -> Result<(), Refusal> {
         let (session, key) = match self {
@@ -463,6 +473,7 @@ impl Operation {
     fn commands(&self) -> usize {
         match self.request().map(|request| request.command.innermost()) {
             Some(Command::Batch { parts }) => parts.len().max(1),
+            // These operations list many locks, so they get as much room as a full batch.
             None if matches!(self, Self::Expire(_) | Self::Ages(_)) => MAX_BATCH,
             _ => 1,
         }
