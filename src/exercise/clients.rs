@@ -65,6 +65,7 @@ impl Clients {
             ServiceAction::Get(key) => (Operation::Get, key, ""),
             ServiceAction::Put(key, value) => (Operation::Put, key, value.as_str()),
             ServiceAction::Append(key, value) => (Operation::Append, key, value.as_str()),
+            // A retry without a sequence number repeats the client's latest request.
             ServiceAction::Retry(sequence) => {
                 let sent = self.requests.iter_mut().rfind(|Sent { request, .. }| {
                     request.client == call.client && sequence.is_none_or(|n| n == request.sequence)
@@ -152,7 +153,8 @@ impl Clients {
             replies.push(Received { from, at, value: value.clone() });
         }
 
-        // Only a read can reveal a contradiction.
+        // Only a read can reveal that the history is not linearizable. In that case,
+        // `contradiction` returns the few operations that show it.
         if !is_new_read || self.has_failed {
             return None;
         }

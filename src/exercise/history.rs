@@ -76,9 +76,12 @@ pub(crate) fn likely_cause(operations: &[Observed<'_>]) -> &'static str {
     // never.
     let without_reply = |write: &Observed<'_>| checker::Call { answer: None, ..write.call() };
 
-    // Hypothesis 1: a write was executed twice. Either a read contains its value twice, or adding a
-    // copy of the write makes the history linearizable. A copy of a `put` would also explain any
-    // stale read, so a `put` is suspected only if its client retried it.
+    // Hypothesis 1: a write was executed twice. That is likely if a read contains the write's value
+    // twice, or if adding a copy of the write makes the history linearizable.
+    //
+    // A `put` is suspected only if its client retried it, because a copy of a `put` would also
+    // explain any stale read. For example, if a `get` returns 1 after `put 1` and `put 2`, a late
+    // copy of `put 1` would make that correct.
     let may_repeat = |write: &&Observed<'_>| {
         write.sent.request.operation == Operation::Append || write.sent.retried_at.is_some()
     };

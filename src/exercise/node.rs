@@ -55,6 +55,8 @@ impl Node {
         let all = Vec::from_iter((1..=self.servers.into()).map(ServerId));
         let address = self.address(id);
         let listener = listen(id, address)?;
+        // Use the rules of the exercise's first stage, which require neither saving the state nor
+        // a key-value service.
         let mode = Mode { stage: Stage::Election, is_relaxed: self.is_relaxed };
         let mut server = Server::new(self.program.clone(), id, &all, mode);
         server.saved = self.load()?;
@@ -73,7 +75,8 @@ impl Node {
         let mut reported_rules = Vec::new();
         let mut was_leader = false;
         loop {
-            // Handle the event. Each broken rule is reported only once.
+            // Handle the event. The empty slice says that this node does not know which entries
+            // other servers have committed. Each broken rule is reported only once.
             let Exchange { printed, answer, finding, .. } =
                 server.handle(clock.elapsed(), &event, &[]);
             let Some(answer) = answer else {

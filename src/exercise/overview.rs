@@ -30,9 +30,9 @@ pub(crate) struct Overview {
     leaders: BTreeMap<Term, ServerId>,
     /// Each server's latest term, and its vote in that term, in relaxed mode.
     votes: BTreeMap<ServerId, (Term, Option<ServerId>)>,
-    /// In relaxed mode, the highest commit index that is reported to the monitor. It does not
-    /// advance when a server safely commits an entry of an earlier term, for example one that all
-    /// servers have, because the monitor would reject that commit.
+    /// In relaxed mode, the commit indexes that the monitor sees are capped at this index. The
+    /// monitor rejects a commit that ends at an entry of an earlier term, even a safe one, such as
+    /// that of an entry which all servers have. So such a safe commit does not raise the cap.
     pub(crate) monitored_commit: usize,
 }
 
@@ -54,9 +54,10 @@ impl Overview {
         verdict
     }
 
-    /// Checks the commit index of a server that is the first to commit that entry. An entry of an
-    /// earlier term is safe to commit only if all servers have it, or if a later entry of the
-    /// current term is on a majority (figure 8).
+    /// Checks a server whose commit index has advanced further than any server's before. The entry
+    /// at that index may be from an earlier term, which can be unsafe (figure 8 of the Raft paper).
+    /// It is safe only if all servers have the entry, or if a majority has a later entry of the
+    /// current term.
     fn check_first_commit(&mut self, Referee { state, peers, .. }: &Referee) -> Verdict {
         let index = state.commit_index;
         let term = state.current_term;
@@ -74,8 +75,12 @@ impl Overview {
         let is_implied = first_of_term.is_some_and(|later| copies(later) >= majority(servers));
         let is_safe_old_entry = copies(index) >= servers || is_implied;
 
-        // Hide the safe commit of an old entry from the monitor. The monitor sees every other
-        // commit, which is a mistake unless the entry is of the current term.
+        // There are three cases:
+        //
+        // - The entry is of the current term. The monitor sees the commit.
+        // - The entry is older, and the commit is unsafe. The monitor sees the commit, and
+        //   `require!` reports the mistake.
+        // - The entry is older, but the commit is safe. It stays hidden from the monitor.
         if entry_term == term || !is_safe_old_entry {
             self.monitored_commit = index;
             require!(
@@ -123,6 +128,7 @@ impl Overview {
         referee: &Referee,
         commands: &[Option<String>],
     ) -> Option<Violation> {
+        // `referee.applied` already counts these commands.
         let first = referee.applied - commands.len();
         for (position, command) in (first..).zip(commands) {
             if position == self.applied.len() {

@@ -20,9 +20,9 @@ pub(crate) const MAX_LINE_BYTES: usize = 1 << 20;
 /// The maximum size of the debug output for one event.
 pub(crate) const MAX_PRINTED_BYTES: usize = 64 << 10;
 pub(crate) const MAX_MEMORY_MIB: usize = 1024;
-/// The longest single wait for the program's output. Each wait is also charged to the timeout with
-/// at most this duration. So if the user suspends jangada with Ctrl+Z, the timeout does not expire
-/// in the meantime.
+/// The longest single wait for the program's output. No wait takes more than this off the timeout,
+/// however long it has really lasted. So if the user suspends jangada with Ctrl+Z, the timeout does
+/// not expire in the meantime.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A running shell command. Dropping it kills the command and all processes that it has started.
@@ -119,11 +119,13 @@ impl Process {
     ) -> Result<Vec<u8>, Trouble> {
         let mut answer = Vec::new();
         let mut timeout_error = Trouble::Silent;
-        // The value of `timeout` once `ANSWER_TIMEOUT` has passed.
+        // The program should have read its input within `ANSWER_TIMEOUT`. `timeout` counts down, so
+        // compute its value at that moment: 10 s if it starts as `START_TIMEOUT`.
         let left_when_read_is_due = timeout.saturating_sub(ANSWER_TIMEOUT);
 
         while !timeout.is_zero() {
             let stopwatch = Stopwatch::start();
+            // The write fails if the pipe is full. The next round tries again.
             let written = self.input.write(input).unwrap_or(0);
             input = &input[written..];
             self.wait_for_pipes(!input.is_empty())?;

@@ -1,18 +1,23 @@
 //! Detects servers whose state has diverged from the rest of the cluster.
 //!
-//! Each state machine keeps a hash of its state after each recent entry. The leader sends one of
-//! its hashes with every heartbeat until the followers respond. A follower with a different hash
-//! responds with its earlier hashes, which identify the entry at which the states diverged. A
-//! server that disagrees with a majority of the voters is taken out of service, even if it is the
-//! leader. Terms do not matter, because the state after a given entry must always be the same.
+//! All servers must have the same state after a given entry, whatever their terms. Each state
+//! machine therefore keeps a hash of its state after each recent entry, and the leader runs
+//! *comparisons* of these hashes:
+//!
+//! 1. The leader picks an entry, and sends its hash for that entry in `Audit::State`. It repeats
+//!    the request with every heartbeat until the follower responds.
+//! 2. A follower with the same hash responds with `Audit::Same`. A follower with a different hash
+//!    responds with `Audit::Differs` and its earlier hashes, which show where the states diverged.
+//! 3. A follower that has no hash for the entry responds with its *position*: its last applied
+//!    entry, and the hash after that. The leader keeps waiting while the position advances.
+//! 4. A server that disagrees with a majority of the voters is *outvoted*, and stops. That can
+//!    also be the leader.
 //!
 //! If a custom state machine is not deterministic, there may be no majority for any hash. The
 //! leader's state then counts as correct, because clients have seen the leader's responses.
 //!
 //! Two comparisons run concurrently. One finishes as soon as a majority agrees, so that a slow
 //! server causes no delay. The other waits for every server, so that slow servers are checked too.
-//! A server that has not applied the entry yet reports its position, and the leader keeps waiting
-//! while that position advances.
 //!
 //! A custom state machine also has a `Gate`, which keeps the server from serving until its state is
 //! verified. A server whose gate is closed takes no part in the comparisons. During a rolling
@@ -60,8 +65,9 @@ struct Comparison {
     /// The leader's hash.
     hash: u64,
     began: Time,
-    /// If no server advances for this long, the comparison restarts at a later entry. A server that
-    /// installed a snapshot or restarted may never have a hash for this entry.
+    /// If no server in `behind` advances for this long, the comparison restarts at a later entry.
+    /// Waiting longer may be futile: a server that has installed a snapshot or restarted may never
+    /// have a hash for this entry.
     timeout: Duration,
     /// The applied index of each server that is still behind.
     behind: BTreeMap<ServerId, Index>,
@@ -123,6 +129,7 @@ impl Comparison {
     fn successor(&self, is_complete: bool, next: Index, now: Time) -> Option<Duration> {
         let age = now.since(self.began);
         let is_over = if is_complete {
+            // Compare a new entry at once, and the same entry again after a pause.
             next != self.index || age >= INTERVAL
         } else {
             now.since(self.last_progress) >= self.timeout
@@ -172,6 +179,7 @@ impl Server {
                 };
                 comparison.successor(is_complete, index, now)
             } else {
+                // There is no comparison yet, so start the first one.
                 Some(INTERVAL)
             };
             if let Some(timeout) = new_timeout {
@@ -215,6 +223,7 @@ impl Server {
                 self.on_position(from, index, hash);
             }
             Audit::State { index, hash, vote } => match self.shared.state_hash_at(index) {
+                // This server is upgraded and disagrees with the previous binary, so it stops.
                 Some(own) if own != hash && self.shared.yields_to(from) => self.diverged(index),
                 Some(own) if own != hash => {
                     let (first, hashes) = self.shared.state_hashes_up_to(index);
@@ -284,8 +293,8 @@ impl Server {
     fn count_response(&mut self, from: ServerId, index: Index, mismatch: Option<(u64, Index)>) {
         let voters = self.node.configuration().voters();
 
-        // Record the response, and find the correct hash: that of a majority or, if a custom state
-        // machine can have no majority, that of the leader.
+        // Record the response in each comparison of this entry, and collect the servers whose hash
+        // is wrong.
         let mut outvoted = BTreeMap::new();
         let Auditor { of_majority, of_all, .. } = &mut self.auditor;
         for comparison in [of_majority, of_all].into_iter().flatten().filter(|it| it.index == index)
@@ -294,8 +303,12 @@ impl Server {
             if let Some((_, since)) = mismatch {
                 comparison.differences.insert(from, since);
             }
+            // As long as every response agrees with the leader, there is nothing to decide.
             let Some(first_difference) = comparison.differences.values().min() else { continue };
 
+            // The correct hash is that of a majority. If the voters of a custom state machine are
+            // so divided that no hash can get one, the leader's hash counts instead. The exception
+            // is a leader that yields to one of the servers that disagree with it.
             let is_custom_machine = self.shared.has_gate();
             let leader_decides = is_custom_machine
                 && comparison.is_split(&voters)
@@ -304,6 +317,9 @@ impl Server {
             let Some(correct_hash) = comparison.majority_hash(&voters).or(fallback) else {
                 continue;
             };
+
+            // If the leader's own hash is wrong, the leader and the servers that agree with it are
+            // not in `differences`. They count as wrong since the earliest known difference.
             for (server, _) in comparison.answers.iter().filter(|(_, hash)| **hash != correct_hash)
             {
                 let wrong_since = comparison.differences.get(server).unwrap_or(first_difference);
@@ -317,9 +333,10 @@ impl Server {
                 self.diverged(since);
                 continue;
             }
-            // During a rolling upgrade, spare a server that runs this leader's previous binary, as
-            // long as no client has received the entry's response. The upgraded binary then counts
-            // as wrong, and the gate is about to stop this leader instead.
+            // During a rolling upgrade, the gate holds back the responses to all entries after
+            // `confirmed()`. So no client has seen the result of such an entry, and the previous
+            // binary's result can still prevail. Spare a server that runs that binary: the gate is
+            // about to stop this upgraded leader instead.
             if self.shared.yields_to(server) && index > self.shared.confirmed() {
                 continue;
             }

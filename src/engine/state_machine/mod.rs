@@ -57,6 +57,8 @@ enum Driver {
 }
 
 impl Driver {
+    /// Chooses the driver. Only an on-disk state machine has an `opener`. `upkeep` is the file
+    /// store's background work, such as expiring locks.
     fn new(base: Base, upkeep: Option<Box<dyn Upkeep>>, storage: &dyn Storage) -> Self {
         #[cfg(not(target_family = "wasm"))]
         if let Some(opener) = base.machine.opener() {
@@ -79,6 +81,8 @@ impl StateMachineActor {
         let panic_guard = recorder.panic_guard(server.id);
         let base = Base {
             alarm: Alarm::new(machine.controls()),
+            // Long polls exist only for state machines that are written with `jangada-machine`,
+            // which are recognized by their `controls`.
             polls: Polls::new(machine.controls().is_some()),
             machine,
             server,

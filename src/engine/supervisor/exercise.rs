@@ -1,6 +1,7 @@
 //! Lets the sandbox's supervisor act as the clients in `jangada exercise`, where the servers run a
 //! third-party Raft implementation (their *core*), such as a student's. The supervisor generates
-//! the clients' commands by numbering them: `x=1`, `x=2` and so on.
+//! the clients' commands by numbering them: `x=1`, `x=2` and so on. `staging.requests` is the last
+//! number that it has used.
 
 use actix::prelude::{Addr, Context, Handler, Message as ActixMessage};
 

@@ -74,6 +74,8 @@ impl Supervisor {
         back: bool,
     ) -> Result<(), OrderError> {
         self.change_hosts(servers, |host, now| host.clock.jump(now, by, back))?;
+        // A clock that jumps forward can make a lock expire early. Tell the invariant monitor, so
+        // that it allows for the jump.
         if !back {
             self.recorder.report_clock_jump(by);
         }
@@ -92,6 +94,7 @@ impl Supervisor {
             ServerDiskError::Memory => OrderError::MemoryDisk(id),
             ServerDiskError::NothingToCorrupt => OrderError::NothingToHarm(id),
             ServerDiskError::Running => OrderError::MustBeDown(id),
+            // `Sound` means that the disk is still usable.
             ServerDiskError::Sound => OrderError::NotLost(id),
         };
 
@@ -115,6 +118,7 @@ impl Supervisor {
         // Inject the fault, and wake each running server so that it notices.
         for (id, running) in targets {
             let Some(host) = self.hosts.get_mut(&id) else { continue };
+            // Tell the invariant monitor if the fault may make the server fail or lose data.
             if fault.harms() {
                 self.recorder.report(&Fact::DiskHarmed { server: id });
             }

@@ -1,5 +1,8 @@
 //! Creates, stops and restarts the servers of a sandbox. A [`Host`] simulates the computer that a
 //! server runs on: it has the disk and the clock, which are all that survives a crash.
+//!
+//! `self.staging` holds the changes with which a user has staged a situation, such as *held*
+//! (frozen) election timers. They are applied again whenever a server starts.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -97,6 +100,7 @@ impl Supervisor {
     pub(super) fn start(&mut self, servers: &Servers) -> Result<(), OrderError> {
         let down = self.resolve_down(servers)?;
         if *servers != Servers::All {
+            // Check all disks first, so that a refused order starts no server.
             for id in &down {
                 let Some(host) = self.hosts.get(id) else { continue };
                 host.disk.storage().map_err(|error| OrderError::Failed(*id, error))?;
@@ -149,6 +153,7 @@ impl Supervisor {
                 local: host.clock.clone(),
                 rng,
                 machine: machine_override.unwrap_or_else(|| (self.options.machine)()),
+                // This function builds the hooks that are specific to the kind of state machine.
                 seam: self.options.seam,
                 apply_delay: host.apply_delay,
                 black_box: None,
@@ -215,6 +220,7 @@ impl Supervisor {
 
         for id in lost {
             let Some(host) = self.hosts.get_mut(&id) else { continue };
+            // `false` says that the server is not running.
             let formatted = host.disk.reformat(self.cluster, false);
             formatted.map_err(|_| OrderError::NotLost(id))?;
             // Within the same cluster, only the log is replaced. The state machine keeps its data,

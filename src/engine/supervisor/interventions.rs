@@ -73,8 +73,8 @@ impl Handler<Intervene> for Supervisor {
         self.recorder.trace(|| TraceKind::OrderIssued { order: order.to_string() });
         let meant = Meant::of(order.servers_mut(), |servers| self.network.resolve(servers));
 
-        // Execute the order. An order to expire election timers is only validated here, and yields
-        // the servers whose timers should expire.
+        // Most orders take effect in `intervene`. The exception is an order to expire election
+        // timers, for which this step only selects the servers. The future below does the rest.
         let expiring = match &order {
             Intervention::Timer { servers, action: TimerAction::Expire } => self.expiring(servers),
             _ => Ok(Vec::new()),
@@ -162,6 +162,7 @@ impl Supervisor {
         raft.leases = false;
         // A window of 0 disables pipelining.
         raft.limits.window_messages = 0;
+        // In the paper, servers are not notified when another server ends.
         self.network.set_announces_exits(false);
         self.staging.borrow_mut().paper = true;
         self.tell_all(&ByHand::SetOptions(self.options.raft.clone()));
@@ -169,6 +170,7 @@ impl Supervisor {
 
     /// Replaces the bug that is enabled in this run. `None` disables it.
     fn switch_bug(&mut self, bug: Option<Bug>) -> Result<(), OrderError> {
+        // The *museum* is the crate with the switches for known bugs. It is not always available.
         if bug.is_some() && !jangada_museum::internal::is_available(VirtualTime::is_driven()) {
             return Err(OrderError::NoMuseum);
         }
@@ -201,6 +203,7 @@ impl Supervisor {
                 return Err(refusal);
             }
         }
+        // At least one of the servers must be allowed to lead, which a learner is not.
         self.network.check_eligible(&expiring)?;
         Ok(expiring)
     }

@@ -69,6 +69,7 @@ pub(crate) struct ServerOptions {
     pub(crate) disks: DiskKind,
     pub(crate) snapshots: SnapshotPolicy,
     pub(crate) machine: StateMachineFactory,
+    /// Builds a server's *seam*: the hooks that are specific to its kind of state machine.
     pub(crate) seam: ChooseSeam,
 }
 
@@ -105,7 +106,8 @@ impl Handler<ExecuteOrder> for Supervisor {
         match forwarded {
             Ok(Some(receiver)) => {
                 Box::pin(receiver.into_actor(self).map(move |answer, this, _| {
-                    // The leader stops even if the leadership transfer failed.
+                    // The leader stops even if the leadership transfer failed. If the leader has
+                    // dropped the channel without responding, the outcome is unknown.
                     let stops = matches!(order, Order::Stop(_));
                     let answer = answer.unwrap_or(Err(OrderError::Unknown));
                     this.finish(&order, if stops { Ok(()) } else { answer }).map(|()| meant)
@@ -258,6 +260,7 @@ impl Supervisor {
     /// Makes these servers start an election now.
     fn campaign(&self, servers: &Servers) -> Result<(), OrderError> {
         let awake = self.resolve_awake(servers)?;
+        // At least one of the servers must be allowed to lead, which a learner is not.
         self.network.check_eligible(&self.network.resolve(servers)?)?;
         for server in awake {
             server.tell(Campaign);

@@ -87,8 +87,9 @@ struct Step {
     server: ServerId,
     input: String,
     output: String,
-    /// The hash of the whole answer, if `output` was truncated. Otherwise the hash is computed from
-    /// `output` on demand, because hashing parses the JSON, and most answers are never compared.
+    /// Two runs are compared by the hashes of their answers. Hashing parses the JSON, and most
+    /// answers are never compared, so the hash is normally computed from `output` on demand. It is
+    /// stored here only if `output` was truncated.
     hash: Option<u64>,
 }
 
@@ -146,6 +147,7 @@ impl Check {
     /// Runs the situations of a stage and the given number of `seeds` on `jobs` threads. Returns
     /// the failure of the lowest-numbered trial that fails, so the result does not depend on the
     /// number of threads. `found` receives that failure's origin and finding before it is shrunk.
+    /// `mode` has the stage, and says whether the check is relaxed.
     pub fn run(
         program: &Arc<Program>,
         mode: Mode,
@@ -156,7 +158,8 @@ impl Check {
         let runs = mode.stage.situations().len() as u64 + seeds;
         let check = Self::new(program, mode, runs);
 
-        // Run the trials until one fails. The last closure returns whether to continue.
+        // Run the trials until one fails. `Duration::MAX` disables the timeout for stuck runs, and
+        // the last closure returns whether to continue.
         let shared = check.clone();
         let mut failed = Vec::new();
         let attempt = move |number| shared.attempt(&mode.trial(number));
@@ -210,9 +213,10 @@ impl Check {
 
     /// Runs a scenario, and repeats it in new processes if an answer is missing.
     ///
-    /// A missing answer is the program's fault only if it is missing at the same event twice in a
-    /// row, and the host let the program answer all earlier events promptly. Otherwise the finding
-    /// becomes `BUSY`, which blames the host.
+    /// On an overloaded host, even a correct program may time out or be killed. So the program is
+    /// blamed only if two runs in a row fail at the same step, and their earlier answers came
+    /// promptly: within `ANSWER_TIMEOUT` in total. If that has not happened after `MAX_TRIES` runs,
+    /// or the program did not even start, the finding becomes `BUSY`, which blames the host.
     fn run_despite_load(&self, scenario: &Scenario) -> io::Result<Record> {
         let mut record = self.run_once(scenario)?;
         let mut previously_blamed_step = None;
@@ -243,12 +247,14 @@ impl Check {
         Ok(record)
     }
 
-    /// Withdraws the advice to use `--relaxed`, which a finding gives if its `design` is set, if
-    /// the scenario fails the relaxed check too.
+    /// Checks whether `--relaxed` would really help the student. A finding advises that option if
+    /// its `design` names a safe extension of Raft that could explain it. This function runs the
+    /// scenario in relaxed mode, and withdraws the advice if that finds a mistake too.
     fn verify_advice(&self, finding: &mut Finding, scenario: &Scenario) -> io::Result<()> {
         if finding.design.is_some() {
             let relaxed = Self::new(&self.program, Mode { is_relaxed: true, ..self.mode }, 1);
             let relaxed_finding = relaxed.run_despite_load(scenario)?.finding;
+            // `is_error` means that the run itself went wrong, which says nothing about the Raft.
             if relaxed_finding.is_some_and(|it| !it.is_error()) {
                 finding.design = None;
             }
@@ -289,6 +295,8 @@ impl Check {
         Ok(Record { finding: finding.filter(applies_in_stage), ..record.take() })
     }
 
+    /// Builds the failure of a trial. Its scenario is shrunk if a single run shows the mistake
+    /// (`can_be_watched`), which is not true of nondeterminism, for example.
     fn shrink(&self, trial: Trial, finding: Finding) -> io::Result<Failure> {
         let mut failure = Failure { origin: trial.origin, finding, scenario: trial.scenario };
         if failure.finding.can_be_watched() {
@@ -301,7 +309,9 @@ impl Check {
     }
 }
 
-/// Whether a finding is reported without a second run, which would take too long or add nothing.
+/// Whether a finding is reported without a second run. That run would take too long if the program
+/// hangs or floods the network (`is_costly`). It would add nothing if the program has misused
+/// standard output, or if the finding is not a mistake that a single run shows.
 fn is_final(finding: &Finding) -> bool {
     finding.is_costly() || finding.is(rules::OUTPUT) || !finding.can_be_watched()
 }

@@ -38,7 +38,8 @@ const REFUSABLE: [&str; 6] = ["crash ", "recover ", "pause ", "timeout ", "reque
 type Run<'a> = &'a dyn Fn(&Scenario) -> io::Result<(Option<Finding>, usize)>;
 
 /// Shrinks a failure in place. `closing` is the number of final lines that heal the cluster and
-/// expect progress. It is `None` if earlier lines have expectations too.
+/// expect progress. It is `None` for a prepared scenario, whose earlier lines have expectations
+/// too. A lack of progress in such a scenario is not shrunk.
 pub(crate) fn shrink(
     failure: &mut Failure,
     closing: Option<usize>,
@@ -54,7 +55,8 @@ pub(crate) fn shrink(
     // Runs a candidate, and adopts it if it breaks the same rule. Once the budget of steps is
     // spent, every candidate is rejected.
     let mut fails_alike = |candidate: &Scenario| {
-        // A correct program must be able to pass the candidate.
+        // A correct program must be able to pass the candidate, so reject one whose orders may be
+        // refused. Candidates for a lack of progress are exempt from this test.
         let is_fair = lacks_progress || !may_be_refused(candidate);
         let has_too_few_servers = candidate.servers < Some(*SERVERS.start());
         if !is_fair || steps > max_steps || has_too_few_servers {
@@ -62,7 +64,8 @@ pub(crate) fn shrink(
         }
 
         let (finding, steps_taken) = run(candidate)?;
-        // Detecting a hang takes seconds, so the budget allows only two such runs.
+        // Detecting a hang or a lack of memory takes seconds. Charge such a run half of
+        // `MAX_STEPS`, so that two of them use up the budget.
         let is_slow = |it: &Finding| it.is(rules::HANG) || it.is(rules::MEMORY);
         let penalty = if finding.as_ref().is_some_and(is_slow) { MAX_STEPS / 2 } else { 0 };
         steps += steps_taken + penalty;
@@ -144,7 +147,8 @@ fn is_refusable(line: &str) -> bool {
 }
 
 /// Whether an order could be refused when the scenario runs with another program, which may elect
-/// other leaders.
+/// other leaders. That matters only if some line mentions `leader`. For example, `recover 2` after
+/// `crash leader` works only if server 2 was the leader.
 fn may_be_refused(scenario: &Scenario) -> bool {
     let mut lines = scenario.steps.iter().map(|step| &*step.text);
     lines.clone().any(|line| line.contains("leader")) && lines.any(is_refusable)

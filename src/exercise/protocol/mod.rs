@@ -186,9 +186,10 @@ pub(crate) struct State {
     pub(crate) current_term: Term,
     pub(crate) voted_for: Option<ServerId>,
     pub(crate) commit_index: usize,
-    /// In an answer, these are the entries after the snapshot, and may be left out while they are
-    /// unchanged. The referee, which checks each answer, fills in the rest: in its copy of the
-    /// state, these are all entries from index 1 on.
+    /// The log has two forms. In an answer, it has only the entries after the snapshot, and is
+    /// `None` if the program omits it because it is unchanged. The *referee*, which checks each
+    /// answer, completes it: in the referee's copy of the state, it has all entries from index 1
+    /// on. `term_at` and `last` expect that complete form.
     pub(crate) log: Option<Rc<[Entry]>>,
     pub(crate) snapshot: Option<Rc<Snapshot>>,
     #[serde(default, deserialize_with = "or_default")]

@@ -47,7 +47,8 @@ impl Referee {
     fn check_campaign(&self, step: &Step<'_>) -> Verdict {
         let after = step.after;
         let next_term = step.before.current_term.saturating_add(1);
-        // A server that is a majority by itself may become the leader at once.
+        // A server that is a majority with 0 other servers, as in a cluster of one, may become the
+        // leader at once.
         let has_valid_role = after.role == Role::Candidate || self.is_majority(0);
         require!(
             has_valid_role && after.current_term == next_term,
@@ -55,6 +56,7 @@ impl Referee {
             "times out, and does not become a candidate in term {next_term}"
         );
         require!(after.voted_for == Some(self.id), CAMPAIGN, "does not vote for itself");
+        // `left_out` returns a peer to which the step sends no request.
         match self.left_out(step) {
             Some(peer) => Err(rules::CAMPAIGN.broken(format!("does not ask {peer} for its vote"))),
             None => Ok(()),
@@ -66,6 +68,7 @@ impl Referee {
         let old = step.before.role;
         let new = step.after.role;
         let term = step.before.current_term;
+        // `self.votes` has only the peers' votes. `is_majority` adds the server's own by itself.
         let votes = self.votes.len() + 1;
         let servers = self.peers.len() + 1;
 
@@ -156,7 +159,8 @@ fn check_request(
     let own_last = step.before.last();
 
     // The server must grant its vote exactly if it has voted for no other candidate, and the
-    // candidate's log is at least as up to date as its own.
+    // candidate's log is at least as up to date as its own. A refusal may still be deliberate: with
+    // leader *stickiness*, a server refuses all candidates while it hears from a leader.
     if let Some(other) = earlier_vote
         && other != from
     {

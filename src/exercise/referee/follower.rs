@@ -73,8 +73,9 @@ pub(super) fn check(step: &Step<'_>, request: &Append) -> Verdict {
 /// Checks the `match_index` in a follower's successful reply to a request that ends at `last`.
 pub(super) fn check_match_index(step: &Step<'_>, last: usize) -> Verdict {
     for reply in step.replies().filter_map(|(_, reply)| reply.outcome()) {
-        // The reply must confirm `last`, or more if the follower's snapshot reaches further.
-        // Confirming up to the commit index would be safe too, but goes beyond the paper.
+        // The reply must confirm `last`. If the follower's snapshot reaches further, the reply may
+        // confirm any index up to the snapshot's end. Confirming up to the commit index would be
+        // safe too, but goes beyond the paper.
         let claimed = reply.match_index;
         let is_safe = (last..=step.after.commit_index).contains(&claimed);
         require!(
@@ -95,8 +96,9 @@ fn check_log(Step { before, after, .. }: &Step<'_>, request: &Append) -> Verdict
     let common_prefix =
         |one: &[_], other| one.iter().zip(other).take_while(|(one, other)| one == other).count();
 
-    // If the request has an entry that the follower lacks, its entries replace everything after
-    // `prev`. Otherwise the log must stay as it is.
+    // Compute the expected log. If the request has an entry that the follower lacks, the request's
+    // entries replace everything after `prev`. Otherwise the log must stay as it is, even if it is
+    // longer than the request. The old entries up to index `must_keep` conflict with nothing.
     let last_matching = prev + common_prefix(&old[prev..], &request.entries[..]);
     let has_new_entries = last_matching < request.last_index();
     let joined = has_new_entries.then(|| [&old[..prev], &request.entries].concat());

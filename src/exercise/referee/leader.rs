@@ -8,7 +8,7 @@
 //!
 //! The referee does not trust the leader's own `match_index`. It keeps a `Progress` for each
 //! follower, which it derives from the messages. A follower *confirms* entries with a successful
-//! reply.
+//! reply. `step.current()` is the received message, unless it is from an earlier term.
 
 use std::time::Duration;
 
@@ -32,9 +32,9 @@ const CONTACT_TIMEOUT: Duration = Duration::from_millis(100);
 pub(super) struct Progress {
     /// The highest `match_index` in the follower's successful replies.
     confirmed: usize,
-    /// The highest `match_index` that the leader is obliged to count. It can be less than
-    /// `confirmed`, because the leader may ignore a successful reply as outdated if its latest
-    /// request ends at another index.
+    /// The highest `match_index` that the leader is obliged to count. A leader may ignore a reply
+    /// to any request but its latest as outdated. For example, if it has sent entries up to 5 and
+    /// then up to 7, a reply that confirms 5 raises `confirmed` but not `must_count`.
     must_count: usize,
     /// The index at which the latest request ends.
     last_sent: usize,
@@ -78,8 +78,8 @@ impl Progress {
         // then, the leader can commit nothing, and so may put off replicating older entries.
         let (last_term, last_index) = step.after.last();
         let is_behind = self.confirmed < last_index && last_term == step.after.current_term;
-        // If the leader sends the entry after `confirmed`, any lack of progress is the network's
-        // fault.
+        // If a request carries the entry after `confirmed`, which means `prev <= confirmed < last`,
+        // the leader does all that it can. Any lack of progress is then the network's fault.
         let sends_next =
             ranges_sent(peer, step).any(|(prev, last)| (prev..last).contains(&self.confirmed));
         let has_advanced = progress_before != (self.confirmed, self.lowest_prev);
@@ -120,6 +120,8 @@ impl Progress {
     /// entries.
     fn record_requests(&mut self, peer: ServerId, step: &Step<'_>) {
         let sent = || ranges_sent(peer, step);
+        // Once the follower has confirmed the latest request, the next one should continue at
+        // `last_sent`. If it starts earlier, it is a resend.
         if let Some((prev, _)) = sent().next()
             && self.has_confirmed_latest
         {
@@ -217,8 +219,9 @@ impl Referee {
                 "commits entry {new}, but knows it to be on only {known} of {servers} servers"
             );
 
-            // Committing an entry of an earlier term always breaks the rule. The two checks differ
-            // in their explanation: the first covers an entry that all servers have.
+            // Figure 2 never lets the commit index end at an entry of an earlier term. Two checks
+            // report that, with different explanations. The first fails if all servers have the
+            // entry (`known == servers`), which is safe. The second covers all other cases.
             let entry_term = after.term_at(new).unwrap_or_default();
             require!(
                 entry_term == term || known < servers,

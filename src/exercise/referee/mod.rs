@@ -84,6 +84,7 @@ impl Step<'_> {
         self.answer.send.iter().map(|it| (it.to, &it.message.message))
     }
 
+    /// Returns the sent messages that are replies. `Message::agrees` is `None` for a request.
     fn replies(&self) -> impl Iterator<Item = (ServerId, &Message)> {
         self.sent().filter(|(_, message)| message.agrees().is_some())
     }
@@ -143,6 +144,7 @@ impl Referee {
         self.take_note(&step);
         let verdict = self.check(&step);
         self.promises.take_note(&step);
+        // `first_applied` is the old count, or the snapshot's last index if the step restores one.
         self.applied = self.first_applied(&step) + answer.apply.len();
         self.state = after;
         verdict
@@ -153,8 +155,8 @@ impl Referee {
         self.requests_this_second > MAX_REQUESTS
     }
 
-    /// Checks the state with which the server would restart if it crashed right after sending a
-    /// message.
+    /// Checks that the server has saved its persistent state before sending a message. `restored`
+    /// is the state with which the server would restart if it crashed right after sending.
     pub(crate) fn check_restored(&self, restored: &State) -> Verdict {
         if restored.persistent() == self.state.persistent() {
             return Ok(());

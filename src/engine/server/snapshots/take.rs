@@ -8,7 +8,8 @@
 //!
 //! The server retains two snapshots: the latest, and the previous one, which a follower may still
 //! be fetching. Deleted data occupies the disk until neither snapshot contains it, so a server with
-//! a full disk also takes snapshots just to free that space.
+//! a full disk also takes snapshots just to free that space. `disk_space.cleared()` is the index of
+//! the last such deletion, which both snapshots must cover.
 
 use std::sync::Arc;
 
@@ -39,7 +40,8 @@ impl Server {
     /// Returns how much the log must have grown for a snapshot to be due now.
     fn snapshot_threshold(&self, is_idle: bool) -> SnapshotPolicy {
         // An idle server uses a lower threshold, except on a full disk, where the remaining space
-        // is reserved for deletions.
+        // is reserved for deletions. Both `due` and `due_when_idle` derive their thresholds from
+        // the configured policy.
         let mut threshold = if is_idle && !self.is_out_of_space() {
             self.snapshots.due_when_idle()
         } else {
@@ -62,19 +64,24 @@ impl Server {
     ///   four times as much as the policy allows. A peer with a full disk is the exception, because
     ///   it may need a newer, smaller snapshot.
     pub(super) fn maybe_take_snapshot(&mut self, now: Time) {
-        // Skip the rest unless there is a reason to check again: an entry was applied since the
-        // last check, the server is idle, or a snapshot may free space.
+        // `last_check` has the applied index and the time of the last check that found too little
+        // growth. If nothing has been applied for a while since then, the server is idle.
         let Snapshots { policy, unsupported, last_check: (checked_index, checked_at), .. } =
             &self.snapshots;
         let applied = self.shared.applied();
         let nothing_new = *checked_index == applied;
         let is_idle =
             nothing_new && now.since(*checked_at) >= IDLE_AFTER + self.snapshot_pace().delay();
-        // The space of deleted data is freed only once all retained snapshots cover the deletion.
+
+        // A snapshot helps a full disk if a deletion has been applied, but a retained snapshot is
+        // older than the deletion and so still contains the deleted data.
         let deletion_index = self.disk_space.cleared();
         let frees_deleted_data =
             deletion_index <= applied && !self.snapshots.all_cover(deletion_index);
         let frees_space = frees_deleted_data || self.may_help_full_peer(applied, now);
+
+        // Skip the rest unless there is a reason to check again: an entry was applied since the
+        // last check, the server is idle, or a snapshot may free space.
         let is_paused = *unsupported || now < self.snapshots.paused_until;
         let needs_check = !nothing_new || is_idle || frees_space;
         if is_paused || !needs_check || self.snapshots.is_busy() {
@@ -117,8 +124,9 @@ impl Server {
         }
     }
 
-    /// Whether a peer with a full disk needs a snapshot, and a new snapshot that covers `applied`
-    /// may be smaller than the latest one.
+    /// Whether to take a new snapshot for a peer whose full disk may have no room for the latest
+    /// one. The entries applied since then may have deleted data, so a new snapshot may be smaller.
+    /// The leader tries this at most once per `FULL_PEER_INTERVAL`.
     fn may_help_full_peer(&self, applied: Index, now: Time) -> bool {
         let latest = self.snapshots.latest.as_ref().map(|it| it.meta.last_included.index);
         applied > latest.unwrap_or_default()
@@ -181,12 +189,15 @@ impl Server {
 
     /// Asks the state machine to begin a snapshot, unless a snapshot operation is in progress.
     fn take_snapshot(&mut self) {
-        // A custom state machine has a `Gate`, which stays closed until its state is verified.
-        // Until then, the log is needed to roll back to the previous binary.
+        // After a start, which may be an upgrade, the `Gate` of a custom state machine stays closed
+        // until the state is verified. Take no snapshot until then, because a rollback to the
+        // previous binary needs the log that the snapshot would replace.
         if !self.snapshots.is_busy() && self.shared.closed_gate().is_none() {
             self.snapshots.taking = Some(BuildState::default());
             self.snapshots.state_bytes = 0;
             self.machine.do_send(SnapshotRequest::Take(self.clock.now()));
+            // Tell the repair code, which may be waiting for a snapshot that can be restored
+            // without a corrupted chunk.
             self.note_snapshot_begun();
         }
     }
@@ -214,6 +225,7 @@ impl Server {
             return;
         }
 
+        // All chunks are written. The record that lists them may be saved once they are durable.
         if !self.snapshots.unsynced.is_durable(self.durable.chunks) {
             return;
         }
@@ -231,8 +243,10 @@ impl Server {
         let now = self.clock.now();
         for (id, bytes) in chunks {
             let Some(BuildState { chunks, .. }) = &mut self.snapshots.taking else { return };
-            // The chunks of a snapshot form a tree, and `chunks` is its top level. A list chunk is
-            // the parent of the chunks that came just before it, so it replaces them there.
+            // The chunks of a snapshot form a tree, and `chunks` is its top level. An inner node is
+            // a *list*, a chunk with the IDs of its children. It arrives right after them, and
+            // takes their place: if `chunks` is `[a, b, c]`, a list of `b` and `c` makes it
+            // `[a, list]`.
             if let Some(list) = &bytes
                 && is_list(&id)
             {
@@ -244,6 +258,7 @@ impl Server {
                 self.snapshots.state_bytes += size as u64;
                 self.snapshots.unsynced.put(self.storage.put_chunk(id, bytes), size, now);
                 self.needs_sync = true;
+                // If the disk had lost this chunk, the write has repaired it.
                 self.note_rewritten(id);
             } else if !self.storage.has_chunk(&id) {
                 self.abandon_snapshot(id);
@@ -296,7 +311,8 @@ impl Server {
         });
 
         // The state machine can drop from memory what the snapshot holds on disk, and the Raft core
-        // can compact the log.
+        // can compact the log. `outdated` is where the older retained snapshot ends. No snapshot
+        // contains the data that was removed up to there, so the state machine may forget it.
         let previous = self.snapshots.previous.as_ref();
         let outdated = previous.map(|previous| previous.meta.last_included.index);
         self.machine.do_send(SnapshotRequest::Saved { outdated });

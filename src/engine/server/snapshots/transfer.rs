@@ -20,8 +20,8 @@ impl Server {
     /// them. Once the download is complete, the leader's snapshot goes to the Raft core, whereas a
     /// replacement becomes this server's latest snapshot.
     pub(super) fn poll_fetching(&mut self, now: Time) {
-        // Tell the download if data is arriving from the sender, since a requested part may be in
-        // transit.
+        // While data is arriving from the sender, a requested part may still be in transit. Tell
+        // the download, so that it postpones its retries.
         let Some(fetching) = &self.snapshots.fetching else { return };
         let sender = fetching.source.or(self.node.leader());
         let is_link_busy = sender.is_some_and(|peer| self.is_receiving(peer));
@@ -94,13 +94,15 @@ impl Server {
         }
     }
 
-    /// Continues the download without `chunk`, because the sender has found no copy of it. A list
-    /// cannot be skipped, since it refers to other chunks.
+    /// Continues the download without `chunk`, because the sender has found no copy of it. Only the
+    /// file store can run with a missing chunk (`tolerates_loss`). A *list*, which is a chunk with
+    /// the IDs of other chunks, can never be skipped, because those chunks would remain unknown.
     pub(super) fn fetch_without(&mut self, chunk: ChunkId, now: Time) {
         let is_requested = self.snapshots.has_requested(&SnapshotPart::Chunk(chunk));
         if !is_requested || !self.tolerates_loss() || is_list(&chunk) {
             return;
         }
+        // Record the chunk as corrupted on this server too.
         self.go_without(chunk);
 
         let Some(fetching) = &mut self.snapshots.fetching else { return };
@@ -143,10 +145,11 @@ impl Server {
                     |snapshot: &Snapshot| snapshot.meta.last_included == install.last_included;
 
                 if self.snapshots.latest.as_ref().is_some_and(needs_lost_chunk) {
-                    // `is_corrupted` means that the server has found no copy of the chunk. If the
-                    // chunk is file content, tell the follower to continue without it. That is
-                    // certain unless the snapshot is outdated, in which case it may still refer to
-                    // a corrupted block of file records.
+                    // `is_corrupted` means that the search for a copy of the chunk has failed. The
+                    // follower can restore the snapshot without a chunk of file content, but not
+                    // without a block of file records. The snapshot is *outdated* while it may
+                    // still refer to such a corrupted block. If it is not outdated, the chunk must
+                    // be file content, so tell the follower to continue without it.
                     if self.is_corrupted(&id) && !self.is_snapshot_outdated() {
                         self.network.audit(self.id, to, Audit::NoChunk(id));
                     } else {
@@ -154,6 +157,8 @@ impl Server {
                         self.repair(id);
                     }
                 } else if is_lost && self.snapshots.latest.as_ref().is_some_and(has_same_end) {
+                    // The latest snapshot ends at the same entry but has no such chunk, so a repair
+                    // has replaced the snapshot that the follower is fetching.
                     self.deny_snapshot(to, install.last_included);
                 } else if self.snapshots.previous.as_ref().is_some_and(needs_lost_chunk) {
                     self.snapshots.retire_previous();

@@ -134,7 +134,9 @@ impl StudentServer {
             self.restart_timer(ctx);
         }
 
-        // Take a snapshot once enough entries have been applied since the last one.
+        // Take a snapshot once enough entries have been applied since the last one. Only a step
+        // that has applied entries triggers it, and never a snapshot step, which could otherwise
+        // recurse forever.
         let applied = self.reporter.applied_since_snapshot();
         let is_snapshot_due = applied > applied_before && applied >= self.snapshot_interval;
         if is_snapshot_due

@@ -81,7 +81,8 @@ impl Reporter {
             self.recorder.trace(|| TraceKind::Committed { server, index });
         }
 
-        // Report the entries that this step has applied.
+        // Report the entries that this step has applied. The core exposes no client response or
+        // session, so `answer` and `request` stay empty.
         let applied = (1..=self.state.applied.0).map(Index).zip(&self.log);
         for (index, &entry) in applied.skip(old.applied.0 as usize) {
             self.recorder.report(&Fact::Applied {
@@ -100,6 +101,8 @@ impl Reporter {
         self.log = log.iter().map(EntryDigest::of).collect();
         self.storage.save_vote(term, voted_for);
         self.storage.append(Index(1), log.into());
+        // The log includes the entries that the core's snapshot has replaced, so the monitor is
+        // told of a complete log and no snapshot.
         let disk = DiskState {
             term,
             voted_for,

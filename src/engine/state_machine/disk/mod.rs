@@ -3,10 +3,14 @@
 //! thread except in a sandbox. The driver sends the worker one `Job` at a time, and the worker
 //! responds with `Report`s, of which the last is `Report::Idle`.
 //!
-//! After a restart, the state machine may be ahead of the server's commit index, and even of its
-//! log. Everything it has applied was committed, so it can serve queries immediately. The server
-//! still sends all entries since its snapshot, and the driver advances `last_applied` past those
-//! that the state machine has already applied.
+//! The *driver*, `OnDisk`, tracks two applied indexes:
+//!
+//! - `self.at` is the last entry that the state machine has applied. The state survives a restart,
+//!   so this index may then be ahead of the server's commit index, and even of its log. All those
+//!   entries were committed, so the state machine can serve queries immediately.
+//! - `shared.applied()` is the index that the server sees, Raft's `last_applied`. After a restart,
+//!   the server sends all entries since its snapshot again. Those up to `self.at` only advance this
+//!   index, and are not applied a second time.
 //!
 //! Two terms have a special meaning here. The state machine *commits* when it makes its own state
 //! durable, which is unrelated to Raft's commit. The *gate* (`Gate`) of a custom state machine
@@ -63,7 +67,8 @@ pub(super) struct OnDisk {
     has_failed: bool,
     /// The last entry that the state machine has applied.
     at: Index,
-    /// The checkpoint that the state machine had when it was opened.
+    /// The last entry that the state machine had applied when it was opened, and a fingerprint of
+    /// that entry.
     opened: Checkpoint,
     /// The entries that the worker is applying, with their clients' reply channels.
     applying: VecDeque<(Entry, Option<Reply>)>,
@@ -184,7 +189,8 @@ impl OnDisk {
         }
     }
 
-    /// If the state has diverged from the majority's, marks it so that a restart rebuilds it.
+    /// If the state has diverged from the majority's, marks it so that a restart rebuilds it. Does
+    /// nothing in a sandbox, where the worker has no thread.
     pub(super) fn mark_if_diverged(&self) {
         if let Some(runner @ Runner::Thread(_)) = &self.runner
             && self.base.shared.has_diverged()
@@ -212,6 +218,8 @@ impl OnDisk {
         {
             self.is_idle = false;
             self.job_began = Instant::now();
+            // In a sandbox, the worker runs the job inline, and `run` returns its reports. A worker
+            // thread sends its reports as messages instead.
             for report in runner.run(job) {
                 self.on_report(report, ctx);
             }
@@ -221,6 +229,7 @@ impl OnDisk {
     /// Chooses the worker's next job. A restore comes first, then a due commit or state check.
     /// Entries, queries and snapshot chunks take turns after that.
     fn next_job(&mut self, ctx: &mut Context) -> Option<Job> {
+        // Call `restore_job` first, because it may find the restore unnecessary and end it.
         let restore_job = self.restore_job();
         if self.snapshots.is_restoring() {
             // If the gate is blocking the restore, only a state check can unblock it.
@@ -281,12 +290,14 @@ impl OnDisk {
             let index = Index(first.0 + entries.len() as u64 - 1);
             let opened = self.opened;
 
-            // The checkpoint has a fingerprint of the last entry that was applied before the
-            // restart. The log must have the same entry at that index.
+            // Skipping is correct only if the state was built from this server's log. Two signs
+            // reveal that it was not. First, `opened` has a fingerprint of the last entry that was
+            // applied before the restart, and the log has a different entry at that index.
             let fingerprint_differs = index == opened.index
                 && opened.fingerprint.is_some_and(|it| it != fingerprint(last));
-            // A leader has all committed entries before it appends any. So an entry from its
-            // current term cannot have been applied before the restart.
+            // Second, this server leads, and has appended an entry in its current term at an index
+            // that the state had reached before the restart. A leader appends only after all
+            // committed entries, so this log never had a committed entry at that index.
             let was_appended_after_restart = index <= opened.index
                 && self.base.shared.role() == Some((RoleKind::Leader, last.term));
             if fingerprint_differs || was_appended_after_restart {
@@ -397,8 +408,9 @@ impl OnDisk {
                 self.base.server.snapshots.do_send(SnapshotReply::Refused);
             }
             Report::Chunk(chunk) => {
-                // Schedule a state check for a custom state machine. `jangada-node` records its
-                // type information during that check, which thus precedes the end of the snapshot.
+                // `jangada-node` records information about the types of a custom state machine
+                // during a state check. Schedule one, so that this happens before the snapshot
+                // ends.
                 self.is_check_due |= self.base.shared.has_gate();
                 self.send_chunk(chunk);
             }
@@ -470,7 +482,8 @@ impl OnDisk {
         }
     }
 
-    /// After an apply job, requests more entries and schedules a commit to disk.
+    /// After an apply job, tells the server if it has asked for an `Applied` message, and schedules
+    /// a commit to disk. Does nothing after any other job.
     fn finish_batch(&mut self, ctx: &mut Context) {
         let Some(RunningBatch { began, count, report }) = self.batch.take() else { return };
         if let Some(metrics) = self.base.recorder.metrics() {

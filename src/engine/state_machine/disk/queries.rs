@@ -5,6 +5,9 @@
 //!
 //! A client that has waited for a while sends a *probe*, which asks whether its query is running or
 //! still queued.
+//!
+//! A query can run once the state includes the entry at `query.index`. `self.at` is the last entry
+//! that the state machine has applied.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -108,7 +111,8 @@ impl OnDisk {
             return Progress::Running;
         }
 
-        // Refuse the query if it is stuck in the actor's queue.
+        // Refuse the query if it is stuck in the actor's queue: either a slow job blocks the
+        // worker, or the query could not start even on an idle worker.
         let is_blocked = !self.is_idle && self.job_began.elapsed() >= BLOCKED_AFTER;
         let is_stuck = |queued: &mut Query| {
             probe.is_for(&queued.query) && (is_blocked || !queries.is_ready(queued, *applied))

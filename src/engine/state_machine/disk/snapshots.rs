@@ -53,7 +53,8 @@ impl Snapshots {
         self.restore.is_some()
     }
 
-    /// Returns whether a restore was requested but has not started, as when the `Gate` forbids it.
+    /// Returns whether a restore was requested but has not started. That happens while the `Gate`
+    /// of a custom state machine forbids changes, because the state is not verified yet.
     pub(super) fn is_held(&self) -> bool {
         matches!(self.restore, Some(Restore::Requested(..)))
     }
@@ -65,7 +66,8 @@ impl OnDisk {
         match request {
             SnapshotRequest::Take(_) if snapshots.is_restoring() => {}
             SnapshotRequest::Take(_) => {
-                // The snapshot begins after the entries that are queued now.
+                // The snapshot begins after the entries that are queued now. If there are none,
+                // `Index(0)` lets it begin without waiting for any.
                 let last_batch = self.base.queue.back();
                 let last_queued =
                     last_batch.map(|batch| batch.first.0 + batch.entries.len() as u64 - 1);
@@ -86,7 +88,8 @@ impl OnDisk {
             }
             SnapshotRequest::Feed(chunk) => {
                 // Accept only the expected chunk, because a chunk that was requested for an earlier
-                // restore may still arrive. `None` marks the end of the snapshot.
+                // restore may still arrive. After the last chunk, both sides of the comparison are
+                // `None`, which marks the end of the snapshot.
                 if let Some(Restore::Importing { index, chunks, next, job }) =
                     &mut snapshots.restore
                     && chunks.get(*next) == chunk.as_ref().map(|(id, _)| id)
@@ -98,6 +101,8 @@ impl OnDisk {
                 }
             }
             SnapshotRequest::Discard(chunk) => {
+                // The server gives up the state because of an unreadable chunk. Confirm that with
+                // `Lost`, and wait until the server names the snapshot to restore.
                 self.stop_for(Restore::Awaited);
                 self.base.server.snapshots.do_send(SnapshotReply::Lost(chunk));
             }
@@ -116,7 +121,8 @@ impl OnDisk {
     /// applied all entries that the snapshot covers.
     pub(super) fn restore_job(&mut self) -> Option<Job> {
         let restore = self.snapshots.restore.as_mut()?;
-        // The `Gate` of a custom state machine may forbid any change until the state is verified.
+        // The `Gate` of a custom state machine limits which entries may be applied until the state
+        // is verified. A limit of `Index(0)` forbids any change, including a restore.
         let is_held =
             self.base.shared.closed_gate().is_some_and(|it| it.applies_up_to() == Index(0));
 
@@ -164,6 +170,7 @@ impl OnDisk {
 
     fn finish_restore(&mut self, index: Index) {
         self.snapshots.restore = None;
+        // Publish `index` as the applied index.
         self.reach(index);
         self.base.server.snapshots.do_send(SnapshotReply::Restored(index));
     }

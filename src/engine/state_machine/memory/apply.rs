@@ -111,6 +111,7 @@ impl InMemory {
             }
 
             let reply = replies.next_if(|(awaited, _)| *awaited == index);
+            // Build the response only if a client, the invariant monitor or the event needs it.
             let needs_answer = reply.is_some() || monitored || record_event;
             let output = self.apply_entry(index, &entry.payload, record_event, needs_answer);
             if let Some(chunk) = self.lost.take() {
@@ -126,7 +127,8 @@ impl InMemory {
 
             // Check the time slice. Reading the clock is costly compared to a quick command, so it
             // is done less often while commands are quick. A command that has read from the disk
-            // may have been slow, so it always causes a check.
+            // may have been slow, so it always causes a check. So does every command while a
+            // sandbox slows the state machine down.
             done += 1;
             let has_more = done < count;
             let is_check_due =
@@ -217,6 +219,9 @@ impl InMemory {
             return Bytes::new();
         };
 
+        // The file store treats some commands specially. It records no event for very frequent
+        // ones, and skips any that would raise the feature level without an operator's consent.
+        // Only a deliberate bug from `jangada-museum` replaces a command.
         if let Some(upkeep) = &self.upkeep {
             match upkeep.treatment_of(command) {
                 Treatment::Apply => {}
@@ -229,6 +234,8 @@ impl InMemory {
             }
         }
 
+        // This deliberate bug makes the states diverge: each server ignores commands above a
+        // different size, as if it had no room for them.
         if is_on(Bug::AppliesByLocalRoom) && command.len() as u64 > 4096 / self.base.server.id.0 {
             return Bytes::new();
         }
@@ -254,6 +261,8 @@ impl InMemory {
     /// Publishes the size of the state to the server and to the metrics.
     pub(super) fn report_size(&self) {
         let (items, bytes) = self.base.machine.size();
+        // The file store also counts the bytes that it has freed, because the size alone would not
+        // reveal that a file was overwritten.
         let freed =
             self.upkeep.as_ref().and_then(|upkeep| upkeep.publish_state(&*self.base.machine));
         self.base.shared.record_state_size(bytes, freed);

@@ -17,8 +17,9 @@
 //! | an entry | the state is suspended | the state is restored | the state is resumed |
 //!
 //! In the last row, the entry was applied without the lost bytes, so its result may differ from the
-//! result on a server that had them. The local result therefore counts only if no server has the
-//! bytes, and no server can send a snapshot that covers the entry.
+//! result on a server that had them. The server therefore prefers to *restore* the state from a
+//! snapshot, which drops that result. It *resumes* the suspended state, and so keeps the result,
+//! only if no server has the bytes and no server can send a snapshot that covers the entry.
 
 use std::mem;
 
@@ -69,9 +70,11 @@ impl InMemory {
     }
 
     fn stop_applying(&mut self) {
+        // A restore may take the state back to an older snapshot. Remember how far it had come, so
+        // that later queries wait until it has caught up again.
         self.lost_at = self.lost_at.max(self.base.shared.applied());
         // No entry or query runs while `restoring` is set. The `None` means that no snapshot is
-        // being restored yet.
+        // being restored yet, so the index is only a placeholder.
         self.restoring = Some((Index(0), None));
         self.base.queue.clear();
     }
@@ -86,7 +89,8 @@ impl InMemory {
         }
         self.base.server.snapshots.do_send(SnapshotReply::Resumed);
 
-        // Resume the background work and the queries that the suspension has blocked.
+        // Resume the work that the suspension has blocked: freeing the memory of data that the last
+        // snapshot holds (`release`), the file store's periodic work, and the queries.
         self.report_size();
         self.release(ctx);
         self.run_upkeep(ctx);

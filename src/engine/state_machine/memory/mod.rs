@@ -57,8 +57,8 @@ pub(super) struct InMemory {
     snapshot: Option<Box<dyn StateSnapshot>>,
     /// The time spent on producing snapshot chunks since their last pause.
     snapshot_time: Duration,
-    /// Whether `release` is pausing between two time slices. That function drops from memory the
-    /// data that can be read from the last snapshot.
+    /// After each snapshot, `release` drops from memory the data that can be read from that
+    /// snapshot. This flag is set while `release` is pausing between two time slices.
     releasing: bool,
     /// The time of a snapshot request that waits for `release` to finish.
     snapshot_requested: Option<Time>,
@@ -79,8 +79,9 @@ pub(super) struct InMemory {
     next_chunk: Option<ChunkId>,
     /// The chunks after `next_chunk`.
     later_chunks: ChunkWalk,
-    /// The average number of chunk IDs that a list chunk should have, and a reader for list chunks.
-    /// `None` if the storage does not support lists.
+    /// A snapshot's chunks form a tree, whose inner nodes are *lists* of chunk IDs. This is the
+    /// average number of IDs that a list should have, and a reader for lists. `None` if the storage
+    /// does not support lists.
     lists: Option<(usize, Box<dyn ChunkReader>)>,
     /// When restoring last paused for other work.
     last_yield: Instant,

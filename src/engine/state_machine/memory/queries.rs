@@ -25,6 +25,7 @@ impl InMemory {
         // wait until the state has caught up again, so that reads never go back in time.
         query.index = query.index.max(self.lost_at);
         let mut applied = query.index <= self.base.shared.applied();
+        // This deliberate bug from `jangada-museum` skips the wait, and so causes stale reads.
         if is_on(Bug::ReadsUnappliedState) {
             applied = true;
         }
@@ -93,8 +94,8 @@ impl InMemory {
         }
     }
 
-    /// Sends a query's response, unless the file store's `Upkeep` takes over the query to respond
-    /// later. It does so, for example, for a client that waits for a lock.
+    /// Sends a query's response, unless `Upkeep`, the file store's background work, takes over the
+    /// query to respond later. It does so, for example, for a client that waits for a lock.
     fn answer_or_hold(&mut self, query: Query, output: Bytes, ctx: &mut Context) {
         let reply = match &mut self.upkeep {
             Some(upkeep) => upkeep.hold_query(&*self.base.machine, query, &output),

@@ -9,6 +9,9 @@
 //!   state. The restorer may skip chunks that the state will read on demand.
 //!
 //! Both run in short time slices, because the server shares the thread and must send heartbeats.
+//!
+//! The chunks of a snapshot form a tree. The leaves hold the state, and the inner nodes are
+//! *lists*: chunks that hold the IDs of other chunks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,6 +43,8 @@ impl InMemory {
         match request {
             SnapshotRequest::Take(_) if self.restoring.is_some() => {}
             SnapshotRequest::Take(now) => {
+                // `release` first finishes its work on the previous snapshot, and then begins the
+                // requested one.
                 self.snapshot_requested = Some(now);
                 self.release(ctx);
             }
@@ -48,17 +53,22 @@ impl InMemory {
                 if let Some(snapshot) = self.snapshot.take() {
                     snapshot.mark_durable();
                 }
+                // No retained snapshot contains the data that was removed up to `outdated`, so the
+                // state machine may drop that data from its history.
                 if let Some(index) = outdated {
                     self.base.machine.prune_removed(index);
                 }
                 self.release(ctx);
             }
             SnapshotRequest::ChunksInUse(now) => {
+                // These chunks hold deleted data that clients are still reading. The server keeps
+                // them even if no snapshot contains them.
                 let in_use = self.base.machine.chunks_in_use(now);
                 self.base.server.snapshots.do_send(SnapshotReply::ChunksInUse(in_use));
             }
             SnapshotRequest::Restore(index, chunks) => self.begin_restore(index, chunks, ctx),
             SnapshotRequest::Feed(chunk) => self.feed(chunk, ctx),
+            // The remaining requests concern a chunk that could not be read (`lost_chunks.rs`).
             SnapshotRequest::Discard(chunk) => self.discard_state(chunk),
             SnapshotRequest::Retry(chunk) => self.retry_chunk(chunk, ctx),
             SnapshotRequest::GoWithout(chunk) => self.go_without_chunk(chunk, ctx),
@@ -163,6 +173,8 @@ impl InMemory {
         while self.work_time() - self.last_yield < TIME_SLICE {
             let Some((index, Some(restorer))) = &mut self.restoring else { return };
             let next = self.next_chunk;
+            // Only a leaf can be skipped. A list must be read, and the end of the snapshot (`None`)
+            // is requested like a chunk.
             let skipped = match next {
                 Some(id) if !is_list(&id) => restorer.skip(id),
                 _ => Ok(false),
@@ -176,6 +188,7 @@ impl InMemory {
                 Err(reason) => return self.fail_restore(reason),
             }
         }
+        // The next time slice begins when the pause ends.
         self.last_yield = self.work_time() + YIELD_DELAY;
         Self::run_later(ctx, YIELD_DELAY, Self::request_next_chunk);
     }
@@ -233,6 +246,7 @@ impl InMemory {
         if let Some(hash) = self.base.machine.state_hash() {
             self.base.shared.record_state_hash(index, hash);
         }
+        // The new state machine counts the bytes that it frees from zero.
         self.base.shared.restart_freed_bytes();
         self.report_size();
         if let Some(upkeep) = &mut self.upkeep {
@@ -285,7 +299,8 @@ impl InMemory {
             return;
         }
 
-        // Everything is released, so a requested snapshot can begin.
+        // Everything is released, so a requested snapshot can begin. If the state machine does not
+        // support snapshots, `self.snapshot` and `index` are `None`, which tells the server so.
         if let Some(requested_at) = self.snapshot_requested.take() {
             let list_length = self.lists.as_ref().map(|(length, _)| *length);
             self.snapshot = restorable_snapshot(&*self.base.machine, list_length);
