@@ -26,6 +26,7 @@ use crate::seam::shared_status::SharedStatus;
 use crate::seam::{Seam, Upkeep};
 
 /// Returns the hooks that suit `machine`, the still empty state machine of a starting server.
+/// `server` is the handle through which the hooks read that server's clocks and propose commands.
 pub(crate) fn choose_seam(
     machine: &dyn StateMachine,
     server: &Owner,
@@ -40,9 +41,12 @@ pub(crate) fn choose_seam(
                     FileUpkeep::new(store, server.clone(), shared.clone(), recorder.clone());
                 (Box::new(admission), Some(Box::new(upkeep)))
             }
+            // A typed machine is recognised by its `controls`, through which it rewrites commands.
             (None, Some(controls)) => (Box::new(Typed(controls)), None),
             (None, None) => (Box::new(Plain), None),
         };
+
+    // All three cases share the test for log entries that a different state machine has written.
     Seam { admission, upkeep, is_foreign: Evidence::speaks_against }
 }
 

@@ -1,19 +1,22 @@
 //! Decides which state machine a server runs, and whether a disk or a log belongs to it.
 //!
 //! A server must not apply a log that a different state machine wrote. So each state machine has a
-//! name, which is recorded in the *label* of its disk, and checked when a server starts. Two names
-//! are *reserved*: one for the file store, and one that all unnamed state machines share.
+//! name. The name is stored on the server's disk, in a record called the *label*, and is checked
+//! when the server starts. Two names are *reserved*: `MachineName::FILES` for the file store, and
+//! `MachineName::UNNAMED` for all custom state machines that do not give themselves a name. A
+//! *named* state machine is one with any other name.
 //!
 //! Release 0.1.0 (2026-12-25) recorded no names, so its disks are classified by their data. The
 //! file store is recognised by its snapshots and commands. Other state machines cannot be told
-//! apart from each other. The table shows how each kind of state machine treats such a disk.
+//! apart from each other. The table shows how each kind of state machine treats such a disk. To
+//! *take* a disk is to record one's own name on it and start. To *refuse* it is to fail to start.
 //!
 //! | a disk without a name has | the file store | an unnamed state machine | a named state machine |
 //! |---|---|---|---|
 //! | no command and no snapshot | takes it | takes it | takes it |
 //! | a snapshot or a session of the file store | takes it | refuses | refuses |
 //! | another snapshot, or mostly other commands | refuses | warns, takes it | refuses |
-//! | anything else | warns, records no name | warns, records no name | refuses |
+//! | anything else | warns, starts, records no name | warns, starts, records no name | refuses |
 //!
 //! Peers that run that release report no name either. A named state machine refuses them. The file
 //! store and unnamed state machines accept them, but drop entries that belong to a different state
@@ -42,7 +45,7 @@ pub(crate) enum Evidence {
     Empty,
     /// The data belongs to [`MachineName::FILES`] or to [`MachineName::UNNAMED`].
     Of(MachineName),
-    /// The few commands could be those of any machine.
+    /// There is data, but too little to tell: any state machine could have written it.
     Unclear,
 }
 
@@ -52,7 +55,8 @@ pub(crate) enum Evidence {
 /// of another machine may happen to be a valid command of the file store.
 #[derive(Default)]
 struct Tally {
-    /// The indexes of the entries that would open a session of the file store.
+    /// The indexes of the entries that would open a session of the file store. A session's ID is
+    /// the index of the entry that opened it.
     sessions: BTreeSet<u64>,
     /// Whether a logged request refers to one of `sessions`. Such a match does not happen by
     /// chance, so it proves that a file store wrote the log.
@@ -92,8 +96,13 @@ impl Evidence {
         if let Some(snapshot) = storage.snapshot() {
             examined_up_to = snapshot.meta.last_included.index;
             let first_id = ChunkWalk::new(snapshot.chunks).next_leaf(storage);
-            // This is `None` if the snapshot has no chunks, and `Some(None)` if the first chunk
-            // cannot be read. `next_leaf` returns the ID of a list only if that list is unreadable.
+            // A snapshot is a tree: *lists* are chunks that refer to other chunks, and the leaves
+            // hold the data. `next_leaf` descends to the first leaf. If it cannot read a list on
+            // the way, it returns that list's ID instead. So `first_chunk` is:
+            //
+            // - `None` if the snapshot has no chunks;
+            // - `Some(None)` if the first leaf, or a list above it, cannot be read;
+            // - `Some(Some(bytes))` otherwise.
             let first_chunk = first_id.map(|id| storage.chunk(&id).filter(|_| !is_list(&id)));
             match first_chunk {
                 // A snapshot that covers no entry reveals nothing.
@@ -101,7 +110,8 @@ impl Evidence {
                 Some(Some(chunk)) if begins_snapshot(&chunk) => {
                     return Self::Of(MachineName::FILES);
                 }
-                // The chunk is corrupted, and the server will fetch it from a peer.
+                // The chunk is corrupted. The server will fetch it from a peer later, so only the
+                // log can be judged now.
                 Some(None) => {}
                 // The snapshot has no chunks, or does not begin like a file store's.
                 _ => return Self::Of(MachineName::UNNAMED),
@@ -159,7 +169,7 @@ impl Evidence {
     }
 }
 
-/// Returns the name of a state machine that is still empty.
+/// Returns the name of `machine`, a state machine that has not applied any entry yet.
 ///
 /// A machine that reports no name may be a wrapper around a file store, so it is classified by its
 /// snapshot or its digest. Returns `None` if these are inconclusive.
@@ -177,7 +187,8 @@ pub(crate) fn name_of(machine: &dyn StateMachine) -> Result<Option<MachineName>,
         return Ok(differs.then_some(MachineName::UNNAMED));
     };
 
-    // Check whether the machine's snapshot begins like a file store's.
+    // Check whether the machine's snapshot begins like a file store's. Each call of `prepare` does
+    // a slice of the work for the first chunk, and returns `false` when that chunk is ready.
     while snapshot.prepare() {}
     Ok(Some(match snapshot.next_chunk() {
         Some((_, Some(chunk))) if begins_snapshot(&chunk) => MachineName::FILES,
@@ -191,6 +202,7 @@ pub(crate) fn name_of(machine: &dyn StateMachine) -> Result<Option<MachineName>,
 /// # Errors
 /// If the disk belongs to another state machine, or if a named state machine cannot rule that out.
 pub fn claim_disk(storage: &dyn Storage, runs: MachineName) -> Result<(), MachineMismatch> {
+    // A storage without a label cannot keep a name, so there is nothing to check.
     let Some(label) = storage.label() else { return Ok(()) };
     let path = label.path();
     if let Some(found) = label.machine() {
@@ -217,6 +229,8 @@ pub fn claim_disk(storage: &dyn Storage, runs: MachineName) -> Result<(), Machin
                 runs.described(),
                 path = path.display()
             );
+
+            // The name is only a guess, so keep it in memory, and do not write it to the disk.
             label.assume(runs);
             return Ok(());
         }

@@ -79,9 +79,12 @@ impl StateMachine for FileStore {
         FileStoreExt::dismantle(self)
     }
 
-    /// Does one step of the first background job that has work left: evicting data that a durable
-    /// snapshot holds, searching for lost blocks, or verifying the chunks that new uploads share
-    /// with older files. Returns whether there may be more to do.
+    /// Does one step of the first of these background jobs that has work left, and returns whether
+    /// there may be more to do:
+    ///
+    /// 1. Drop data from memory that can now be read from a durable snapshot.
+    /// 2. Search for lost *blocks*, which are snapshot chunks with the records of several files.
+    /// 3. Verify the stored chunks that new uploads share with older files.
     fn release(&mut self) -> bool {
         self.evict_next_block() || self.search_next_lost_block() || self.verify_next_duplicate()
     }

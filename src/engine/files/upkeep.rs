@@ -4,13 +4,24 @@
 //! The `StateMachineActor` calls this code through the `Upkeep` trait, around the entries that it
 //! applies and whenever a timer that `run_due` asked for fires.
 //!
-//! Nothing here changes the store directly. A leader proposes each expiry as a command, so that all
-//! servers apply it at the same index. While there is nothing to wait for, no timer is set.
+//! Nothing here changes the store directly. A leader proposes an *expiry*, a command that removes
+//! what has expired, so that all servers apply it at the same index. While there is nothing to wait
+//! for, no timer is set.
+//!
+//! Three clocks are involved:
+//!
+//! - The runtime's monotonic clock, `server.clock`, drives the timers.
+//! - The server's own clock, `server.local`, measures the TTLs of locks. Fault injection can make
+//!   it drift or jump.
+//! - The wall clock gives the *date*, by which files and uploads expire. Where it can, a leader
+//!   uses the *agreed date*, which it derives from the wall clocks of a majority of the voters.
 //!
 //! A wall clock that jumps forward could expire files and uploads early. A server may therefore
 //! keep a *clock history* (`runtime/clock_history.rs`): a record of how its wall clock has jumped.
-//! An expiry is postponed until the data has also expired by the clocks from before recent jumps.
-//! Servers exchange their histories, because a server that was down has missed some jumps.
+//! Data is then removed only when it would also have expired without the recent jumps. For example,
+//! if the date jumps a year ahead when a file has 6 days left, the file's expiry is *postponed* for
+//! those 6 days. Servers exchange their histories, because a server that was down has missed some
+//! jumps.
 
 use std::time::Duration;
 
@@ -44,7 +55,9 @@ const CLOCKS_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The [`Upkeep`] of a file server.
 pub(crate) struct FileUpkeep {
+    /// The server that runs this state machine. It provides the clocks, and takes proposals.
     server: Owner,
+    /// The status that the server's actor and the state machine's actor share, such as the role.
     shared: SharedStatus,
     recorder: Recorder,
     /// The time that each lock has left.
@@ -67,9 +80,14 @@ pub(crate) struct FileUpkeep {
 
 impl Upkeep for FileUpkeep {
     fn treatment_of(&self, command: &Bytes) -> Treatment {
+        // Skip a command that would raise the feature level without an operator's consent. Only a
+        // leader of an older release logs such a command, and it has no effect on that release.
         if self.shared.feature_level().is_exceeded_by(command) {
             return Treatment::Skip;
         }
+
+        // A deliberate bug for lessons and tests: each server dates a new file by its own clock,
+        // instead of using the time in the entry.
         if is_on(Bug::TimeTakenAtApply)
             && let Some(LoggedRequest { request, key: None, time: Some(_), data }) =
                 request_of(command)
@@ -93,9 +111,10 @@ impl Upkeep for FileUpkeep {
     ) {
         self.applied_term = entry.term;
 
-        // Detect the moment when the log that was on disk at startup has been applied. Either its
-        // last entry has been reached, or an entry of a later term has replaced the end of that
-        // log.
+        // Once the *startup log*, the log that was on disk when the server started, has been
+        // applied, tell the clock history the last date in it. `unapplied_start` is that log's last
+        // entry. The log counts as applied when this entry is reached, or when an entry of a later
+        // term shows that the end of the log was replaced.
         if let Some(last_at_startup) = self.shared.unapplied_start()
             && (index >= last_at_startup.index || entry.term > last_at_startup.term)
         {
@@ -107,6 +126,8 @@ impl Upkeep for FileUpkeep {
         else {
             return;
         };
+
+        // In a sandbox, tell the monitor that checks the invariants what the entry has done.
         if self.recorder.has_monitor() {
             let events = &lock_events(store, index, command, answer);
             self.recorder.report_lock(&LockFact::Applied { index, events });
@@ -130,6 +151,8 @@ impl Upkeep for FileUpkeep {
         }
     }
 
+    /// Tells the server the store's feature level, and the metrics its capacity. Returns about how
+    /// many bytes the store has freed since it was created or restored.
     fn publish_state(&self, machine: &dyn StateMachine) -> Option<u64> {
         let store = machine.file_store()?;
         self.shared.feature_level().set_applied(store.level());
@@ -140,6 +163,8 @@ impl Upkeep for FileUpkeep {
     }
 
     fn summary(&self, machine: &dyn StateMachine) -> Option<StateSummary> {
+        // The summary covers what a restore brings back: files, but no locks, sessions or
+        // unfinished uploads.
         let (items, bytes, checksum) = machine.file_store()?.restorable();
         Some(StateSummary { index: self.shared.applied(), items, bytes, checksum })
     }
@@ -229,7 +254,10 @@ impl FileUpkeep {
 
     /// Tells the clock history the last date in the startup log, which has just been applied up to
     /// `index`. If the history was lost in a crash, this date is the only evidence of what the
-    /// clock showed before. Does nothing if the history already covers that part of the log.
+    /// clock showed before.
+    ///
+    /// `history.covered()` is the index up to which the history already accounts for the dates in
+    /// the log. Only the entries after it are considered.
     fn recall_logged_clock(&self, machine: &dyn StateMachine, index: Index) {
         if let Some((history, store)) = self.shared.clock_history().zip(machine.file_store())
             && history.covered() < index
@@ -242,9 +270,10 @@ impl FileUpkeep {
     /// Returns the current term if this server may search for expired data, which only a leader
     /// does.
     ///
-    /// A leader with a clock history must first have applied all entries of earlier terms. It
-    /// checks only applied data against the history, but the expiry date that it proposes would
-    /// also affect the data in entries that it has not applied yet.
+    /// A leader with a clock history must first have applied all entries of earlier terms. An
+    /// expiry carries a date, and removes the data that has expired by then. The leader chooses
+    /// that date by checking the data that it has applied against the history. Data in an entry
+    /// that it has not applied yet would miss this check, and could be removed too early.
     fn searching_term(&self) -> Option<Term> {
         let (RoleKind::Leader, term) = self.shared.role()? else { return None };
         let has_applied_earlier_terms = term == self.applied_term;
@@ -258,9 +287,11 @@ impl FileUpkeep {
         awaits_peers.then(|| self.server.clock.now() + CLOCKS_RETRY_INTERVAL)
     }
 
-    /// Resets the count of expiries that the clock history has postponed in this kind of `search`
-    /// for expired data. Called when this server does not run that search, so that it does not keep
-    /// publishing a stale count.
+    /// Resets the number of postponed expiries for one `search` to zero.
+    ///
+    /// A leader runs two searches for expired data: one for abandoned uploads, and one under the
+    /// lifecycle rules. Each publishes how many files or uploads it has spared because of the clock
+    /// history. A server that does not run a search calls this, so that no stale number remains.
     fn clear_postponed(&self, search: Search) {
         if let Some(history) = self.shared.clock_history() {
             history.set_postponed(search, Postponed::default());
@@ -294,6 +325,8 @@ impl FileUpkeep {
     /// If this server is the leader, proposes the lock expiries and the reports of lock ages that
     /// are due. Returns when to check again, by the runtime's monotonic clock.
     fn expire_locks(&mut self, store: &FileStore) -> Option<Time> {
+        // A new leader waits until it has applied an entry of its own term. Until then, it may not
+        // have seen every renewal that earlier leaders confirmed.
         let term = self.applied_term;
         if self.countdown.is_empty() || self.shared.role() != Some((RoleKind::Leader, term)) {
             return None;
@@ -357,7 +390,8 @@ impl FileUpkeep {
     /// If this server is the leader, proposes to delete data that has expired under the lifecycle
     /// rules of buckets. Returns when to continue.
     fn expire_by_rules(&mut self, store: &FileStore) -> Option<Time> {
-        // Tell the server which buckets have rules, whenever the term or the rules change.
+        // Tell the server which buckets have rules, whenever the term or the rules change. The
+        // server relies on that list only if it is from the current term.
         let checksum = store.rules_checksum();
         let rules = (self.applied_term, checksum);
         if self.published_rules != rules {

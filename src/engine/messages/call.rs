@@ -99,8 +99,11 @@ pub(crate) type ReplySender = oneshot::Sender<Result<Response, CallError>>;
 pub(crate) enum Reply {
     /// Directly to a caller in this process.
     SameThread(ReplySender),
-    /// To a caller on another thread. The answer and the caller's channel (the first field) are
-    /// sent through the second field to a task on that thread, which hands out answers in batches.
+    /// To a caller on another thread. Waking that thread for each answer would be slow, so one task
+    /// on it receives all answers, and hands them out in batches.
+    ///
+    /// The first field is the caller's own channel. The second is the channel to that task, which
+    /// gets the answer together with the first field.
     OtherThread(ReplySender, mpsc::UnboundedSender<(ReplySender, Result<Response, CallError>)>),
     /// To the process that sent the call over a connection.
     #[cfg(feature = "tcp")]

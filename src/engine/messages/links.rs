@@ -43,8 +43,9 @@ pub(crate) trait Links {
         None
     }
 
-    /// Returns the name of this server's state machine, and the peers that did not report the name
-    /// of theirs, as servers of release 0.1.0 do not. Returns `None` if there are no such peers.
+    /// Returns the name of this server's state machine, and the *nameless* peers, or `None` if
+    /// there are none. A peer is nameless if it has not reported which state machine it runs.
+    /// Servers of release 0.1.0 never report that.
     fn nameless_peers(&self) -> Option<(MachineName, Vec<ServerId>)> {
         None
     }

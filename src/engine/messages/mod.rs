@@ -20,6 +20,10 @@
 //! | [`Applied`], [`SnapshotReply`], [`End`] | state machine | server | a bug |
 //! | [`CheckState`] | the handle of a replica | state machine | harmless: it is repeated |
 //! | `Report` | the thread of an on-disk state machine | state machine | a bug |
+//!
+//! In the table, "state machine" is the actor that applies a server's committed entries. The
+//! *supervisor* is the actor that controls the servers of a *sandbox*, a whole cluster in one
+//! process. A *replica* is a server in its own process.
 
 pub(crate) mod call;
 pub(crate) mod call_queue;
@@ -57,10 +61,10 @@ pub(crate) struct Rpc<M> {
 
 /// A `TimeoutNow`, with which a leader asks this server to take over the leadership.
 ///
-/// The server resends the `TimeoutNow` to itself as a `TakeOver`, in order to handle it after
-/// everything else in its mailbox. The request may be stale, for example if it waited while the
-/// server was suspended. A later message in the mailbox may then show that the leader has given up
-/// the handover and resumed.
+/// A `TimeoutNow` may be stale, for example if it waited while the server was suspended. A later
+/// message in the mailbox may then show that the leader has given up the handover, and leads on. So
+/// the server does not act on a `TimeoutNow` at once. It resends it to itself as a `TakeOver`,
+/// which it handles after everything else in its mailbox.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct TakeOver {
@@ -68,7 +72,8 @@ pub(crate) struct TakeOver {
     pub(crate) order: TimeoutNow,
 }
 
-/// A message from another server about its state or its disk.
+/// An *audit* from another server: a message outside Raft, with which servers compare their states,
+/// report full disks and repair lost data.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct PeerAudit {
@@ -102,10 +107,23 @@ pub(crate) enum AdminRequest {
 pub(crate) struct TakeSnapshot;
 
 /// What a server asks of its state machine in order to take or restore a snapshot.
+///
+/// A snapshot is a sequence of *chunks*, each identified by its hash. The state machine produces
+/// and consumes the chunks, and the server stores them. The state machine responds with a
+/// `SnapshotReply`. There are three conversations:
+///
+/// - **Taking a snapshot.** The server sends `Take`, and gets `Began`. It then sends `Next`, and
+///   gets `Chunks`, until the snapshot is complete. Once the snapshot is durable, it sends `Saved`.
+/// - **Restoring a snapshot.** The server sends `Restore`. The state machine asks for one chunk at
+///   a time with `WantsChunk`, and the server supplies it with `Feed`. The last reply is
+///   `Restored`.
+/// - **Repairing a chunk.** A state machine may leave large data in its snapshot, and read it from
+///   the disk on demand. If such a read fails, it reports `Lost`, `Suspended`, `Unreadable` or
+///   `Abandoned`, depending on what needed the chunk. The server then searches for a copy.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) enum SnapshotRequest {
-    /// Begin a snapshot of the current state, at this time.
+    /// Begin a snapshot of the current state. The field is the current time.
     Take(Time),
     /// Return the next chunks of the snapshot that is being taken.
     Next,
@@ -115,9 +133,11 @@ pub(crate) enum SnapshotRequest {
         /// The last entry of the previous snapshot, if there is one.
         outdated: Option<Index>,
     },
-    /// Return the chunks that must be kept at this time even if no snapshot contains them.
+    /// Return the chunks that must be kept even if no snapshot contains them: those of deleted data
+    /// that is still being read. The field is the current time.
     ChunksInUse(Time),
-    /// Begin to restore a snapshot that ends with this entry and consists of these chunks.
+    /// Begin to restore a snapshot. The fields are the index of the last entry that it covers, and
+    /// its chunks.
     Restore(Index, Arc<[ChunkId]>),
     /// Restore this chunk, which the state machine asked for with `SnapshotReply::WantsChunk`.
     /// `None` means that all chunks have been fed.
@@ -151,14 +171,17 @@ pub(crate) enum SnapshotReply {
     /// The next chunks, if any are ready.
     Chunks {
         /// The ID and the bytes of each chunk. The bytes are `None` if the chunk is already stored.
-        /// A list (a chunk that refers to other chunks) that comes with bytes replaces the
-        /// preceding chunks to which it refers.
+        ///
+        /// A large snapshot groups its chunks under *lists*, which are chunks that hold the IDs of
+        /// other chunks. A new list comes with its bytes, right after the chunks that it refers to,
+        /// and takes their place in the snapshot's sequence of IDs.
         chunks: Vec<(ChunkId, Option<Bytes>)>,
         /// Whether these are the last chunks of the snapshot.
         is_complete: bool,
     },
-    /// The state machine needs this chunk to restore the snapshot that ends with this entry. The
-    /// chunk is `None` after the last one.
+    /// The state machine needs the next chunk of the snapshot that it is restoring. The fields are
+    /// the snapshot's last index, and the chunk's ID. The ID is `None` after the last chunk, and
+    /// the server then responds with `Feed(None)`.
     WantsChunk(Index, Option<ChunkId>),
     /// The state machine has restored the snapshot that ends with this entry.
     Restored(Index),
@@ -224,7 +247,9 @@ pub(crate) enum ByHand {
     ExpireTimer,
 }
 
-/// Asks whether a leader's lease may still rely on this server not starting an election.
+/// Asks whether this server must not start an election yet, because of a leader's *lease*. During a
+/// lease, the leader serves reads without asking its followers, and relies on them to elect no
+/// other leader.
 #[derive(Message)]
 #[rtype(result = "bool")]
 pub(crate) struct BacksLease;
@@ -262,8 +287,11 @@ pub struct Observation {
     pub catching_up: bool,
 }
 
-/// Makes an on-disk state machine, which runs on its own thread, check its state. Also makes the
-/// actor look at its `Gate` again: while that gate is closed, the actor applies no entries.
+/// Makes an on-disk state machine, which runs on its own thread, verify its state for its `Gate`.
+///
+/// The gate holds back entries and clients until the state is known to be right, because the
+/// program may have changed since the last start. On this message, the actor also resumes any work
+/// that the gate no longer holds back.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct CheckState;

@@ -75,6 +75,7 @@ pub trait PeerTransport: Send + Sync {
     }
 
     /// Returns the check that rejects peers with another bootstrap ID, if the transport has one.
+    /// That ID distinguishes two clusters that were started from the same configuration.
     #[cfg(feature = "tcp")]
     #[doc(hidden)]
     fn founding(&self) -> Option<&Bootstrap> {

@@ -32,8 +32,9 @@ impl Network {
         let change = |from: &Servers, to: &Servers, update: &dyn Fn(LinkRule) -> LinkRule| {
             let from = resolve(from)?;
             let to = resolve(to)?;
-            // A link from a server to itself is an error, except in a cluster of one server, which
-            // has no links at all.
+            // Refuse an order such as `cut 1 -> 1`, which names only the link from a server to
+            // itself. In a cluster of one server, even `cut all -> all` resolves to that link, so
+            // there the order is accepted, and does nothing.
             if let [only_server] = from[..]
                 && from == to
                 && resolve(&Servers::All)?.len() > 1
@@ -98,6 +99,7 @@ impl Network {
         servers.extend(sides.keys());
         for from in senders {
             for to in servers.iter().filter(|to| *to != from) {
+                // The side of a server that no group names is `None`, so all of those share a side.
                 let cut = sides.get(from) != sides.get(to);
                 self.set_rule(*from, *to, LinkRule { cut, ..self.rule(*from, *to) });
             }

@@ -83,15 +83,17 @@ struct Inner {
     /// Messages and calls in flight with their receivers, by time of arrival, then in the order of
     /// sending.
     in_flight: BTreeMap<(Time, u64), (ServerId, Envelope)>,
-    /// The latest sequence number used as a key of `in_flight` or `withheld`.
+    /// The latest sequence number used in a key of `in_flight` or `withheld`. Sequence numbers only
+    /// keep those keys unique and in order. They are unrelated to the numbers in `last_number`.
     last_sequence: u64,
     /// When the timer task that delivers due messages will wake, if such a task is scheduled.
     armed: Option<Time>,
     /// The servers whose disks have failed, with the errors. The supervisor collects them with
     /// `take_failed`.
     failed: BTreeMap<ServerId, StorageError>,
-    /// Whether nothing delays messages: no rule, rate or order, no slow or paused server, nothing
-    /// in flight, and only one cluster.
+    /// Whether messages can be delivered at once. That is the case if there is no link rule,
+    /// latency, pipe or trap, no server is paused, nothing is in flight, and all servers are in one
+    /// cluster.
     fast_path: bool,
     /// Whether servers are notified when another one ends.
     announces_exits: bool,
@@ -114,7 +116,8 @@ struct Endpoint {
     latency: Duration,
     /// Messages that arrived while the server was paused. Beyond [`MAX_HELD`], they are lost.
     held: VecDeque<Envelope>,
-    /// The cluster that the server belongs to.
+    /// The cluster that the server belongs to. A sandbox can have several clusters, because the
+    /// order `salvage` turns one server into a new cluster.
     cluster: Uuid,
     /// The free disk space that the server last reported since it started.
     free_space: Option<FreeSpace>,
@@ -235,6 +238,7 @@ impl Network {
     pub(crate) fn bootstrap_cluster(&self, id: ServerId, cluster: Uuid) {
         self.set_cluster(id, cluster);
         let configuration = Arc::new(Configuration::new([id]));
+        // With index 0, any configuration that is committed later supersedes this one.
         self.0.borrow_mut().members = Some((Index(0), configuration));
     }
 
@@ -482,6 +486,8 @@ impl Links for Network {
     fn is_busy(&self, from: ServerId, to: ServerId, within: Duration) -> bool {
         let inner = self.0.borrow();
         match &inner.transport {
+            // In a real process, one end of the link is the local server, `home`. So the link is
+            // either an incoming or an outgoing one.
             Some((home, transport)) if *home == to => transport.is_receiving(from, within),
             Some((_, transport)) => transport.is_sending(to, within),
             None => inner.is_busy(from, to, within),
@@ -576,6 +582,8 @@ impl Links for Network {
 }
 
 impl ClientTransport for Network {
+    /// Other clients check stored bytes for corruption before a command, such as a copy, reuses
+    /// them. A sandbox's clients skip that query, so that traces and lessons show only the command.
     fn verifies_reused_bytes(&self) -> bool {
         false
     }
@@ -718,6 +726,7 @@ impl Inner {
         }
         self.last_sequence += 1;
         self.in_flight.insert((due, self.last_sequence), (to, envelope));
+        // Tell a sandbox's invariant monitor how full the queue is. `what` is the queue's name.
         let what = "messages in flight, including those to others";
         self.recorder.report_usage(to, what, self.in_flight.len(), MAX_IN_FLIGHT);
         self.fast_path = false;

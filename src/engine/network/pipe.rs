@@ -96,7 +96,9 @@ impl<T> Pipe<T> {
     /// added until then. Returns `None` if nothing is queued.
     pub(super) fn next_due(&self) -> Option<Time> {
         let left = self.connections.iter().filter_map(Connection::nanobits_left).min()?;
-        // Bits per second equal nanobits per nanosecond. The active connections share that rate.
+        // A rate of N bits per second is also N nanobits per nanosecond, so `left / rate` is the
+        // time in nanoseconds. With two active connections, each has half the rate, and takes twice
+        // as long.
         let nanoseconds =
             (left * self.active_connections()).div_ceil(self.rate.bits_per_second.get().into());
         let time_left = Duration::from_nanos(u64::try_from(nanoseconds).unwrap_or(u64::MAX));

@@ -132,6 +132,7 @@ impl Network {
         match choice {
             MessageChoice::Number(number) => {
                 found.retain(|(candidate, _)| candidate.number == *number);
+                // A link's random duplicate has the number of its original. Take only one of them.
                 found.truncate(1);
                 if found.is_empty() {
                     return Err(OrderError::NoSuchMessage(*number));
@@ -207,8 +208,9 @@ impl Inner {
             return Err(OrderError::TooManyWaiting(MAX_TRAPS));
         }
 
-        // One-shot traps come first, oldest first. The permanent traps follow, newest first. So a
-        // new trap of either kind belongs between the two groups.
+        // The first matching trap in `traps` wins. One-shot traps come first, oldest first, and the
+        // permanent traps follow, newest first. So a new trap of either kind belongs between the
+        // two groups.
         let position = self.traps.partition_point(|existing| existing.once);
         self.traps.insert(position, trap);
         Ok(())
@@ -233,6 +235,7 @@ impl Inner {
             Place::Pipe => {
                 let is_wanted = |queued: &PeerMessage| queued.number() == Some(message.number);
                 let taken = self.pipes.get_mut(&(from, to)).and_then(|pipe| pipe.take(is_wanted));
+                // A queued message has no arrival time yet, so treat it as if it were sent now.
                 let due = self.clock.now() + self.latency;
                 taken.map(|message| Caught { from, to, message, due })
             }
@@ -260,7 +263,8 @@ impl Inner {
     /// Applies the traps that match a new message, or else sends it on its way.
     pub(super) fn pass_traps(&mut self, caught: Caught) {
         use MessageAction::{Duplicate, Hold, Release};
-        // A message can be duplicated in addition to one other action.
+        // Up to two traps can fire: one that duplicates the message, and one with any other action.
+        // Without the second, the action is `Release`, which lets the message travel on.
         let is_duplicated = self.trigger_trap(&caught, |trap| trap.action == Duplicate).is_some();
         let copy = if is_duplicated { Some(self.copy(&caught)) } else { None };
         let action = self.trigger_trap(&caught, |trap| trap.action != Duplicate);

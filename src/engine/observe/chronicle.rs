@@ -72,7 +72,8 @@ impl Terms {
         (index > Index(0)).then_some(end.term)
     }
 
-    /// Appends entries of `end`'s term, up to `end`'s index.
+    /// Appends entries of `end`'s term, up to `end`'s index. Does nothing if the log already
+    /// reaches that index.
     fn extend_to(&mut self, end: Position) {
         if end.index > self.last() {
             self.0.pop_if(|last| last.term == end.term);
@@ -91,6 +92,7 @@ impl Terms {
     fn extend_from(&mut self, other: &Self, last: Index) {
         let known = other.0.partition_point(|end| end.index <= self.last());
         for end in &other.0[known..] {
+            // Once the log has reached `last`, the remaining terms add nothing.
             self.extend_to(Position::new(end.term, end.index.min(last)));
         }
     }
@@ -140,6 +142,7 @@ impl Chronicle {
     pub(crate) fn observe(&mut self, fact: &Fact<'_>) {
         match *fact {
             Fact::Started { server, disk } => {
+                // `disk.base` is the entry just before the first one that the disk's log still has.
                 let mut log = self.terms_of_snapshot(disk.base);
                 log.append(disk.log.iter().map(|entry| entry.term));
                 self.logs.insert(server, log);
@@ -152,6 +155,9 @@ impl Chronicle {
             // Every server applies each entry, so only the first report of an index counts.
             Fact::Applied { index, answer, request, .. } if index > self.applied => {
                 self.applied = index;
+                // Look for a deduplicated retry, until one is found. `request` identifies the
+                // client request that was executed, and is `None` if a retry only got a stored
+                // response.
                 if !self.has_repeated && !answer.is_empty() {
                     let was_executed = request.is_some();
                     self.note_answer(checksum::of(answer), was_executed);
@@ -218,7 +224,8 @@ impl Chronicle {
         }
     }
 
-    /// Returns the terms of the entries that a snapshot covers.
+    /// Returns the terms of the entries that a snapshot covers. A snapshot records only the term of
+    /// its last entry. But it covers only committed entries, so the committed log has the rest.
     fn terms_of_snapshot(&self, last_included: Position) -> Terms {
         let mut terms = self.committed.up_to(last_included.index);
         terms.extend_to(last_included);
@@ -231,8 +238,10 @@ impl Chronicle {
         let old_ends = self.logs.get(&server).map_or(&[][..], |old_log| &old_log.0);
         let mut previous_end = Index(0);
         for old_end in old_ends {
-            // The entries of one term begin at the same index in every log. So the new log keeps
-            // them up to its own last entry of that term, or keeps none if it lacks the term.
+            // The entries of one term begin at the same index in every log, so only their ends have
+            // to be compared. For example, if term 2 ends at index 7 in the old log and at 5 in the
+            // new one, entries 6 and 7 were overwritten. If the new log lacks the term, all of its
+            // entries were.
             let new_end = new_log.0.iter().find(|end| end.term == old_end.term);
             let last_kept = new_end.map_or(previous_end, |end| end.index);
             if last_kept < old_end.index {

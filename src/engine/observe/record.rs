@@ -51,11 +51,12 @@ struct Record {
     records_commands: bool,
     /// The latest responses to vote requests, both granted and refused.
     votes: VecDeque<TraceEvent>,
-    /// The first violation of each property, oldest first.
+    /// The first violation of each *property* (an invariant that is checked), oldest first.
     violations: Vec<(Time, Violation)>,
     /// Whether to drop violations that may be mere consequences of an earlier violation. This is
     /// set when the servers run a student's Raft, for `jangada exercise`.
     ignores_consequences: bool,
+    /// The history of log entries and elections, which is built from the facts.
     chronicle: Chronicle,
     /// The latest lines of debug output that a student's Raft has printed in `jangada exercise`.
     output: VecDeque<(Time, ServerId, String)>,
@@ -219,6 +220,10 @@ impl Recorder {
             // then incomplete, so it may report further violations that are not real. A student's
             // Raft must not be blamed for those. Two leaders in one term (`ElectionSafety`),
             // however, are always a real violation.
+            //
+            // A violation of `Figure2` does not count as an earlier one. It comes from the separate
+            // check of a student's steps against figure 2 of the Raft paper, so the monitor has
+            // dropped no fact for it.
             let has_earlier_violation =
                 record.violations.iter().any(|(_, earlier)| earlier.property != Property::Figure2);
             let may_be_consequence = record.ignores_consequences

@@ -243,7 +243,8 @@ pub impl ServerStatus {
     /// Returns the error that makes the server's log unreadable, if there is one. In that case
     /// `term`, `voted_for` and `last_log` are unknown, and their values are meaningless.
     fn lost_log(&self) -> Option<&StorageError> {
-        // `last_log` keeps its default value if the log could not be read.
+        // `last_log` keeps its default value if the log could not be read. `must_join_again` means
+        // that the error is permanent: the server can serve again only with a new, empty log.
         let is_log_unread = self.last_log.index == Index(0);
         self.failure.as_ref().filter(|failure| is_log_unread && failure.must_join_again())
     }

@@ -1,6 +1,9 @@
-//! Connects a server to its *archiver*, which maintains the archive from another thread. The
-//! archiver uses these methods for two jobs. It reads the server's snapshots, in order to upload
-//! them. And when the server has lost a chunk, the archiver fetches it back from the archive.
+//! Connects a server to its *archiver*. The archiver runs on another thread, and maintains the
+//! *archive*: a copy of the cluster's snapshots in an external object store.
+//!
+//! The archiver uses these methods for two jobs. It reads the server's snapshots chunk by chunk, in
+//! order to upload them. And when the server has lost a chunk, the archiver fetches it back from
+//! the archive.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -53,6 +56,8 @@ pub impl ReplicaHandle {
     /// it. The disk keeps the snapshot's chunks until the result is dropped, or space runs short.
     async fn borrow_snapshot(&self, index: Index) -> Result<LentSnapshot, &'static str> {
         loop {
+            // The first `?` is for a server that has stopped, the second for the server's own
+            // error.
             match self.0.server.send(BorrowSnapshot(index)).await.map_err(|_| ENDED)?? {
                 Some(snapshot) => return Ok(snapshot),
                 None => sleep(POLL_INTERVAL).await,

@@ -110,10 +110,12 @@ impl ClientTransport for BatchingTransport {
         if members.is_empty() { vec![self.handle.0.id] } else { members }
     }
 
+    /// Returns an error if the client wants a different state machine than the local server runs.
     fn mismatch(&self, server: ServerId, wanted: Option<MachineName>) -> Option<NotDone> {
         NotDone::of_machine(server, self.handle.machine(), wanted?)
     }
 
+    /// Returns the local server if it knows that it is not a member of the cluster.
     fn non_member(&self) -> Option<ServerId> {
         let local_server = self.handle.0.id;
         if self.servers().contains(&local_server) { None } else { Some(local_server) }
@@ -150,6 +152,7 @@ impl ClientTransport for BatchingTransport {
         })
     }
 
+    /// Returns a function that another thread can call to build its own transport to this server.
     fn portable(&self) -> Option<PortableTransport> {
         let handle = self.handle.clone();
         Some(Box::new(|| Rc::new(Self::new(handle))))

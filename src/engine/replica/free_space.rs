@@ -1,5 +1,9 @@
 //! Checks whether an upload fits on the disks of a majority, so that it can be refused before it is
 //! sent. The check uses the free space that each server last reported (`server/free_space.rs`).
+//!
+//! An upload needs more disk space than its size. It enters the log in *chunks*, normally of 256
+//! KiB (`CHUNK_BYTES`), and the log is stored in files called *segments*. A chunk that does not fit
+//! into the rest of a segment leaves that rest unused.
 
 use easy_ext::ext;
 use jangada_files::{ByteSize, CHUNK_BYTES};
@@ -9,17 +13,21 @@ use jangada_raft::ServerId;
 use super::ReplicaHandle;
 use crate::server::too_full;
 
-/// The storage overhead of an upload is estimated as the free space divided by this number, plus
-/// two chunks. Each log segment may end with one chunk's worth of unused space, which is 1/64 of
-/// the segment. Chunks also have headers, and snapshots list them.
+/// One part in this many of the free space is set aside for the overhead of an upload, and two more
+/// chunks besides. For example, 320 MiB of free space take an upload of 309.5 MiB.
+///
+/// Half of that part is for the unused ends of segments: each segment may waste one chunk, which is
+/// 1/64 of its size. The rest is for the headers of chunks, and for listing them in snapshots.
 const OVERHEAD_PART: u64 = 32;
 
 /// A disk counts as full if the largest upload that fits is smaller than this.
 const MIN_FREE_SPACE: u64 = 1 << 20;
 
-/// On a fast link, an upload is sent in large chunks of about 1 MiB. These may leave a sixteenth of
-/// a log segment unused, which is more than `OVERHEAD_PART` allows for. So an upload uses large
-/// chunks only while its remaining bytes would fit as small chunks, with this much to spare.
+/// How much space must remain free after an upload, for the upload to use large chunks.
+///
+/// On a fast link, an upload is sent in large chunks of about 1 MiB. These may leave 1/16 of a
+/// segment unused, which is more than the 1/32 that is set aside. So an upload switches to normal
+/// chunks when a disk would have less than this to spare.
 const SPARE_FOR_LARGE_CHUNKS: u64 = 128 << 20;
 
 impl ReplicaHandle {
@@ -57,19 +65,22 @@ pub impl ReplicaHandle {
             let free_space = ByteSize(free_space_of(server).unwrap_or(0));
             format!("the disk of {server} is too full ({free_space} left)")
         };
+        // `too_full` returns no servers if a majority is up and has the space. It also returns none
+        // if no majority is up, because space is then not what blocks the upload.
         let disks: Vec<_> =
             too_full(&members, is_up, free_space_of, bytes).into_iter().map(describe).collect();
         (!disks.is_empty()).then(|| disks.join(", "))
     }
 
-    /// Returns whether this server's disk counts as full, even with what it is about to free.
+    /// Returns whether this server's disk counts as full, even if the space of recently deleted
+    /// data, which the server is about to reclaim, counts as free.
     fn is_disk_full(&self) -> bool {
         let free_space = self.transport().and_then(|transport| transport.free_space_of(self.id()));
         free_space.is_some_and(|free_space| largest_content(free_space, true) < MIN_FREE_SPACE)
     }
 
-    /// Returns the size of the largest upload that fits, for each member that has reported its free
-    /// space.
+    /// Returns the size of the largest upload that fits right now, for each member that has
+    /// reported its free space. Space that a server is only about to free does not count.
     fn free_bytes(&self) -> Vec<(ServerId, u64)> {
         let largest_upload = |&server| {
             let free_space = self.transport()?.free_space_of(server)?;
@@ -80,7 +91,7 @@ pub impl ReplicaHandle {
 }
 
 /// Returns whether a disk has enough space to store the remaining `rest` bytes of an upload in
-/// large chunks.
+/// large chunks. Space that the server is only about to free does not count.
 fn takes_large_chunks(free_space: FreeSpace, rest: u64) -> bool {
     largest_content(free_space, false).saturating_sub(rest) >= SPARE_FOR_LARGE_CHUNKS
 }
@@ -97,6 +108,8 @@ fn largest_content(free_space: FreeSpace, counts_freeing: bool) -> u64 {
     let unit = 1024_u64.pow(usable.max(1).ilog(1024));
     let whole_units = usable / unit;
     let tenths = usable % unit * 10 / unit;
+    // A tenth of a unit is not a whole number of bytes. Round up to the next byte, so that the
+    // result does not fall just short of that tenth.
     whole_units * unit + (tenths * unit).div_ceil(10)
 }
 

@@ -147,8 +147,9 @@ struct Shared {
     state_machine: Addr<StateMachineActor>,
     /// The state machine's thread, if it has its own.
     machine_thread: Arc<OnceLock<ThreadId>>,
-    /// The state machine's gate, if it has one. While the gate is closed, the server neither
-    /// applies entries nor answers queries.
+    /// The state machine's gate, if it has one. The program may have changed since the last start,
+    /// so the gate stays closed until the machine's state is verified. While it is closed, it holds
+    /// back entries and queries.
     gate: Option<Arc<dyn Gate>>,
     call_queue: Arc<CallQueue>,
     /// Whether the server knows of chunks that it cannot repair.
@@ -203,6 +204,8 @@ impl Replica {
     /// now on, [`Peers`](jangada_net::Peers) refuses the servers and clients of other state
     /// machines.
     pub fn connect(&self, transport: Arc<dyn PeerTransport>) {
+        // `machines` is the transport's check of which state machine each peer runs. Give it the
+        // name to compare with.
         if let Some(machines) = transport.machines()
             && let Some(own_name) = self.handle.machine()
         {
@@ -284,7 +287,9 @@ impl Replica {
             tokio::task::yield_now().await;
         }
 
-        // Close an on-disk state machine, or wait for its thread to do so.
+        // Only an on-disk state machine has a *home*, which says where it is stored and on which
+        // thread it runs. An `Inline` machine runs on this thread, so close it here. Any other is
+        // closed by its own thread, so wait until that thread no longer uses the directory.
         let home = self.running.shared.machine_home();
         if let Some(MachineHome::Inline(inline_home)) = home {
             let orderly = true;
@@ -317,6 +322,8 @@ pub impl Replica {
         }
 
         // Refuse a disk that belongs to another state machine, before anything is started.
+        // `claim_disk` also records the machine's name on a disk that has none yet. If the name
+        // cannot be determined, only the disks of named machines can be ruled out.
         let machine = (options.machine)();
         let name = name_of(&*machine)?;
         match name {
@@ -349,7 +356,9 @@ pub impl Replica {
             local: LocalClock::with_date_of(wall_clock.clone()),
             rng: seeded_rng(seed, &RngStream::Server { id, incarnation: 0 }),
             machine,
+            // This function picks the hooks that suit the machine, such as the expiry of locks.
             seam: choose_seam,
+            // Inject no delay. `None` would stall the state machine.
             apply_delay: Some(Duration::ZERO),
             black_box: options.black_box,
         });
@@ -388,9 +397,9 @@ pub impl Replica {
         self.running.shared.feature_level().follow(Box::new(recorded));
     }
 
-    /// Makes a file server record the jumps of its wall clock in `history`. The server then expires
-    /// only data that has also expired by the clocks from before recent jumps. Call this once,
-    /// before the server handles its first message.
+    /// Makes a file server record the jumps of its wall clock in `history`, so that a jump forward
+    /// does not expire data early. The server then expires only data that would also have expired
+    /// without the recent jumps. Call this once, before the server handles its first message.
     fn keep_clock_history(&self, history: ClockHistory) {
         self.running.shared.set_clock_history(history);
     }

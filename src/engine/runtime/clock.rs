@@ -214,8 +214,10 @@ fn seconds_to_millisecond(duration: Duration) -> f64 {
 /// A lower and an upper bound on the date, which a leader derives from the wall clocks of the
 /// voters, so that it need not trust its own clock alone.
 ///
-/// If all voters have reported their dates, both bounds are about the median. If only two of three
-/// have, say 10:00 and 10:05, then `reached` is 10:00 and `not_passed` is 10:05.
+/// For example, three voters report 10:00, 10:05 and 17:00. Two of the clocks have reached 10:05,
+/// and two have not passed it. So both bounds are 10:05, the median, and the wrong clock has no
+/// effect. If only the first two voters have reported, the majority needs both of them: `reached`
+/// is then 10:00, and `not_passed` is 10:05.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AgreedDate {
     /// The lower bound: the latest date that the clocks of a majority have reached.
@@ -229,20 +231,25 @@ impl AgreedDate {
     /// timestamps.
     const TOLERANCE: i64 = 60;
 
-    /// Returns the timestamp for a change to the store. This is the leader's `own` date, unless
-    /// that lags behind the majority's date by more than `TOLERANCE`. Then it is the majority's
-    /// date.
+    /// Returns the timestamp for a change to the file store. This is the leader's `own` date,
+    /// unless that lags behind the majority's date by more than `TOLERANCE`. Then it is the
+    /// majority's date.
     ///
-    /// If the changed data `may_expire`, a timestamp that is too early would make it expire early.
-    /// So the majority's date is the upper bound for such a change, and the lower bound otherwise.
+    /// Either bound could serve as the majority's date. If the changed data `may_expire`, the later
+    /// one, `not_passed`, is used, because a timestamp that is too early would make the data expire
+    /// early. For other data, `reached` is used.
     pub(crate) fn for_change(self, own: Timestamp, may_expire: bool) -> Timestamp {
         let majority_date = if may_expire { self.not_passed } else { self.reached };
         let lags_too_far = own.seconds() + Self::TOLERANCE < majority_date.seconds();
         if lags_too_far { majority_date } else { own }
     }
 
-    /// Returns the date up to which data may expire. This is the lower bound, moved back by twice
-    /// `TOLERANCE`, because `for_change` accepts timestamps that lag behind the majority's date.
+    /// Returns the date to use as the present when deciding what has expired: `reached`, moved back
+    /// by twice `TOLERANCE`.
+    ///
+    /// The margin is needed because `for_change` accepts a timestamp that is up to `TOLERANCE` too
+    /// early. A file that was written at 10:01 may be dated 10:00, and so look a minute older than
+    /// it is.
     pub(crate) fn for_expiry(self) -> Timestamp {
         Timestamp::from_seconds(self.reached.seconds() - 2 * Self::TOLERANCE)
     }

@@ -2,8 +2,10 @@
 //!
 //! A lock's *age* is the time since its last renewal, and the lock expires when its age reaches its
 //! TTL. Every server notes on its own clock when it applied the last renewal of each lock. That is
-//! always after the lock's holder sent the renewal, so no server's countdown ends early. Only the
-//! leader proposes expiries, but because every server counts, the next leader can carry on.
+//! always after the lock's holder sent the renewal, so no server's countdown ends early.
+//!
+//! When a countdown ends, the leader proposes an *expiry*: a command that removes the lock. The
+//! other servers propose nothing, but they count too, so that the next leader can carry on.
 //!
 //! A server that restarts forgets these times. The leader therefore regularly logs a *report* of
 //! the ages. For each lock, a later leader uses the greater of the reported age and the age that it
@@ -33,8 +35,11 @@ const MAX_GRACE: Duration = Duration::from_secs(1);
 /// How often the leader repeats an expiry that was not applied. Also the shortest time between two
 /// reports.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// A restart of all servers loses the time since the last report. So the leader reports this many
-/// times within the shortest TTL, and at least once in [`MAX_REPORT_INTERVAL`].
+/// How many reports the leader logs within the shortest TTL of any lock.
+///
+/// If all servers restart, they forget the time since the last report, and locks live that much
+/// longer. Frequent reports keep this loss small: with a TTL of 60 s, there is one every 3 s.
+/// However long the TTLs are, the leader reports at least once in [`MAX_REPORT_INTERVAL`].
 const REPORTS_PER_TTL: u32 = 20;
 /// The longest time between two reports.
 const MAX_REPORT_INTERVAL: Duration = Duration::from_secs(60);
@@ -49,7 +54,8 @@ pub(crate) struct Countdown {
     counts: BTreeMap<u64, Count>,
     /// The same locks in the order of their expiry: each lock's `Count::due` and token index.
     due: BTreeSet<(Time, u64)>,
-    /// When this server applied the latest report; `None` once that report is merged into `counts`.
+    /// When this server applied the latest report; `None` once `merge_report` has adjusted `counts`
+    /// to the ages in that report.
     reported_at: Option<Time>,
     /// The last term in which this server was the leader, and the end of that term's grace period.
     grace: Option<(Term, Time)>,
@@ -133,11 +139,13 @@ impl Countdown {
             self.merge_report(ages, reported_at);
         }
 
-        // Postpones an expiry to the end of the grace period, but by no more than `MAX_GRACE`.
+        // `with_grace` postpones an expiry that falls before the end of the grace period to that
+        // end, but by no more than `MAX_GRACE`. A later expiry keeps its time.
         let with_grace = |due: Time| due.max(grace_ends.min(due + MAX_GRACE));
 
         // Propose the expiry of each lock that is due. The lock stays scheduled, so that the
-        // proposal is repeated if it is not applied.
+        // proposal is repeated if it is not applied. An expiry includes `renewed`, the log index of
+        // the lock's last renewal, so that it has no effect if another renewal is logged first.
         let mut expired = Vec::new();
         while let Some(&(due, index)) = self.due.first()
             && with_grace(due) <= now
@@ -174,11 +182,15 @@ impl Countdown {
 
     /// Begins the grace period of a new leader, and returns when it ends.
     fn begin_grace(&mut self, term: Term, now: Time) -> Time {
+        // A deliberate bug for lessons and tests: each new leader counts every TTL from the start.
         if is_on(Bug::ElectionRestartsTtl) {
             let counts = mem::take(&mut self.counts);
             self.restore(counts.into_values().map(|count| count.lock), now);
             self.reported_at = None;
         }
+
+        // Log the term's first report at once. `collect_due` then raises the interval from zero to
+        // `INTERVAL`.
         self.grace = Some((term, now + GRACE));
         self.next_report = now;
         self.report_interval = Duration::ZERO;

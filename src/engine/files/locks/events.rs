@@ -1,7 +1,11 @@
 //! Derives the events that tell a sandbox's invariant monitor what a log entry has done to locks.
 //!
-//! The monitor checks the file store's own record of its locks, so it should not rely on that
-//! record. Wherever possible, the events are therefore derived from the command and its response.
+//! The monitor's job is to find mistakes in the file store's record of its locks. Events that were
+//! read from that record would repeat its mistakes. Wherever possible, the events are therefore
+//! derived from the command and its response.
+//!
+//! Events identify a lock by the log index in its fencing token. A lock is a file, so a command
+//! that deletes or replaces a file may also end a lock. Each such file gets a `Removed` event.
 
 use bytes::Bytes;
 use jangada_files::internal::command_of;
@@ -21,15 +25,17 @@ pub(crate) fn lock_events(
     let mut events = Vec::new();
     match Answer::decode(answer) {
         Ok(Answer::Renewed(lock)) => events.push(LockEvent::Renewed { token: lock.token.index() }),
-        // The answer only counts the expired locks, so the store has to name them.
+        // The answer only counts the expired locks, so the store has to name them. `touched_locks`
+        // lists the locks that this entry has changed, with `None` for those that no longer exist.
         Ok(Answer::Expired { .. }) => {
             let gone = store.touched_locks().filter(|(_, lock)| lock.is_none());
             events.extend(gone.map(|(token, _)| LockEvent::Expired { token }));
         }
-        // A retried request is not executed again: it only gets the stored answer of its first
-        // attempt. `last_executed` is then `None`, and the request has no events.
+        // Any other request has events only if it was executed. A retry is not: it only gets the
+        // stored answer of its first attempt, and `last_executed` is then `None`.
         Ok(answer) if store.last_executed().is_some() => {
             if let Some(command) = command_of(payload) {
+                // The changes after the previous entry are exactly those of this entry.
                 let deletions = store
                     .changes_since(index.0 - 1)
                     .filter(|change| matches!(change.kind, ChangeKind::Deleted { .. }));

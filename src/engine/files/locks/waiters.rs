@@ -5,8 +5,9 @@
 //! up when the client or the server goes away.
 //!
 //! When a name is free, the server makes an *offer* to the first waiter only, however long the
-//! queue is: it answers the query, so that this client tries to acquire the lock. If the name is
-//! still free after `OFFER_TIME`, the next waiter gets an offer.
+//! queue is: it answers the query with `Answer::Turn { free: true, .. }`, so that this client tries
+//! to acquire the lock. If the name is still free after `OFFER_TIME`, the next waiter gets an
+//! offer.
 //!
 //! Waiters are ordered by their *place*, which is the last applied log index at the time of the
 //! client's first query. A client sends its place with each later query, so it keeps its position

@@ -41,8 +41,8 @@ pub enum OrderError {
          the top of a scenario, or `jangada --disks simulated`"
     )]
     MemoryDisk(ServerId),
-    /// The order would corrupt data on the server's disk, but the disk has no suitable data yet.
-    /// The server could not tell any such corruption from a write that a crash has torn.
+    /// The order is meant to corrupt data in a way that the server can detect, but the disk has no
+    /// such data yet. The server would mistake any damage for a write that a crash has torn.
     #[error(
         "the disk of {0} has no data yet whose loss could be detected; try again after a write"
     )]

@@ -114,7 +114,8 @@ pub struct LinkSet {
 /// The bandwidth limit of a link, and the size of its send queues.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Rate {
-    /// The bandwidth, which the link's two connections share.
+    /// The bandwidth. A link has two connections, which share it: one for consensus messages, and
+    /// one for bulk data.
     pub bits_per_second: NonZeroU64,
     /// The maximum number of bytes that can be queued on each of the two connections.
     pub queue: u64,
@@ -288,6 +289,7 @@ impl MessageFilter {
             (own_kind, other_kind) => own_kind == other_kind,
         };
         let covers_entry = self.entry.is_none_or(|entry| other.entry == Some(entry));
+        // Each link that `other` selects must be selected by this filter too.
         let covers_link = |(from, to): (ServerId, ServerId)| {
             self.links.contains(from, to) || !other.links.contains(from, to)
         };

@@ -85,9 +85,11 @@ impl From<Vec<ServerId>> for Servers {
     }
 }
 
-/// The servers for which the words `leader` and `followers` in an order stood when the order was
-/// carried out. It displays as a short phrase, such as `leader: S1`, which is empty if the order
-/// has neither word.
+/// Records which servers an order meant by the words `leader` and `followers`, at the moment when
+/// it was carried out.
+///
+/// For example, if S1 leads when `crash leader` is carried out, this value displays as `leader:
+/// S1`. It displays as an empty text if the order has neither word.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Meant(pub(crate) Vec<(Servers, Vec<ServerId>)>);
 

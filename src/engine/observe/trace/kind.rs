@@ -14,7 +14,11 @@ use super::field::{Field, split};
 use crate::EventKind;
 
 /// Generates [`TraceKind`], its `Display` and its parser from one template for each kind, so that
-/// they cannot disagree. List the fields in the order in which the template has them.
+/// they cannot disagree.
+///
+/// A kind is written as its name, its fields in braces, and its *template*: the format string of
+/// its line, such as `"{server} started"`. List the fields in the order in which the template has
+/// them.
 macro_rules! kinds {
     ($($(#[$doc:meta])* $kind:ident { $($field:ident: $type:ty),* } $text:literal)*) => {
         /// What a line of a trace says.

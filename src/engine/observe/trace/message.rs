@@ -40,6 +40,7 @@ fn parse_message(text: &str) -> Option<Message> {
                 Some((_, why)) => Err(parse_vote_refusal(why)?),
                 None => Ok(()),
             };
+            // An *early* vote is granted in a forced election, while the voter still has a leader.
             let early = rest.ends_with(" granted early");
             Message::RequestVoteReply(RequestVoteReply { term, pre_vote, vote, early })
         }
@@ -104,6 +105,7 @@ fn parse_message(text: &str) -> Option<Message> {
             last_log: Position::parse(fields.value("last")?)?,
             round: Round(fields.number("round")?),
         }),
+        // `life` identifies one incarnation of the server that asks to rejoin.
         "Rejoin" => Message::Rejoin(Rejoin { term, life: Ticket(fields.number("life")?) }),
         "RejoinReply" => Message::RejoinReply(RejoinReply {
             term,
@@ -114,8 +116,9 @@ fn parse_message(text: &str) -> Option<Message> {
     })
 }
 
-/// Parses the part of a snapshot that a message names, as `list=PAGE` or `chunk=DIGITS`. Returns
-/// `None` if the message names no part.
+/// Parses the part of a snapshot that a message names, or returns `None` if it names no part.
+/// `list=2` is page 2 of the snapshot's list of chunks, and `chunk=1a2b3c4d` is the chunk whose ID
+/// begins with these digits.
 fn parse_snapshot_part(fields: &Fields<'_>) -> Option<SnapshotPart> {
     if let Some(page) = fields.number("list") {
         return Some(SnapshotPart::List(u32::try_from(page).ok()?));
