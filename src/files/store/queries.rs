@@ -4,7 +4,8 @@
 //! A client downloads a large file with a sequence of queries, each of which returns one *page* of
 //! its content. Between two pages, the table `active_reads` remembers the offset at which the
 //! reader will continue, so that the file stays readable even if it is deleted or replaced
-//! meanwhile.
+//! meanwhile. A reader's record there is added by `expect` when the reader gets a page, and removed
+//! by `arrive` when the reader comes back for the next one.
 //!
 //! A *scope* restricts a client to the names that have certain prefixes. `scope/mod.rs` refuses
 //! queries about other names, and the listings here leave those names out.
@@ -66,8 +67,11 @@ impl FileStore {
             return None;
         }
 
-        // End the page where a large piece ends, so that two pieces need not be copied into one
-        // buffer.
+        // Content is stored in contiguous pieces. End the page where a large piece ends, so that
+        // two pieces need not be copied into one buffer.
+        //
+        // For a removed file, `readable` checks that the given range is still stored. The length of
+        // the page is not known yet, so check one byte first, and then the whole page.
         let best_length = self.readable(uuid, offset, 1)?.content().page_length(offset);
         let limit = limit.min(best_length).min(end.checked_sub(offset)?);
         let file = self.readable(uuid, offset, limit)?;
@@ -87,6 +91,7 @@ impl FileStore {
     fn expect_reader(&self, uuid: Uuid, wanted: Range<u64>, page: &[u8]) {
         let next = wanted.start + page.len() as u64;
         if !page.is_empty() && next < wanted.end {
+            // `active_reads` holds the file itself only once the catalogue no longer does.
             let is_removed = self.files.catalogue.get(uuid).is_none();
             let removed = if is_removed { self.removed(uuid) } else { None };
             self.active_reads.borrow_mut().expect(uuid, next, removed);
@@ -135,8 +140,10 @@ impl FileStore {
             Query::Level => Ok(Answer::Level(self.level)),
             Query::WithLocks { query } => Ok(self.with_locks(self.answer(scope, *query)?)),
             Query::Turn { name, place, .. } => {
-                // The client waits in a queue to acquire the lock `name`. A client without a place
-                // in that queue gets the last applied log index as its place.
+                // The client asks whether it is its turn to acquire the lock `name`. The server
+                // keeps the queue of waiting clients, and the store only reports whether the name
+                // is free. A client's `place` in the queue is the last applied log index at the
+                // time of its first query.
                 let free = self.is_free(file_name(&name)?.as_str());
                 Ok(Answer::Turn { free, place: place.unwrap_or(self.applied) })
             }
@@ -244,8 +251,8 @@ impl FileStore {
         Ok(Answer::Fetched { file: file.info(uuid), offset, bytes })
     }
 
-    /// Checks that the S3 access key `key` grants the `access` that `query` needs. A read without a
-    /// key needs public access instead.
+    /// Checks that the S3 access key `key` grants the `access` to `bucket` that `query` needs. An
+    /// anonymous read has no key, and is allowed only if what it reads is public.
     fn check_grant(
         &self,
         key: &str,
@@ -300,6 +307,8 @@ impl FileStore {
         let visible =
             self.files.locks.after(after).filter(|lock| self.files.is_in(scope, lock.info.uuid));
         let tokens = visible.map(|lock| lock.info.token);
+        // The table also has locks whose fencing tokens are no longer valid, because their files
+        // were renamed. `held_lock` fails for those.
         let mut held = tokens.filter_map(|token| self.files.held_lock(token, token.cluster()).ok());
 
         let mut locks = Vec::new();
@@ -316,7 +325,8 @@ impl FileStore {
         Ok(Answer::Locks { locks, more: held.next().is_some() })
     }
 
-    /// Returns the number and the total size of the staged uploads of each session.
+    /// Returns the number and the total size of the staged uploads of each session. A staged upload
+    /// is content that a client has sent in chunks, and that has not become a file yet.
     fn pending_uploads(&self) -> Vec<PendingUploads> {
         let mut all: Vec<PendingUploads> = Vec::new();
         for (session, bytes) in self.files.uploads.owners() {

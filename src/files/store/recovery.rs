@@ -44,16 +44,21 @@ impl Files {
         }
     }
 
-    /// Records a revocation that a client reports, unless the store currently grants that access.
+    /// Records a revocation that a client reports, as a restore does for the revocations of an
+    /// earlier cluster. Does nothing if the store currently grants that access.
     pub(super) fn record_revocation(&mut self, entry: Entry<'_>, revocation: Revocation) -> Reply {
         self.require_http("revocations")?;
         revocation.check_fields()?;
 
         let is_granted = match &revocation {
+            // The key is granted if it exists.
             Revocation::AccessKey(id) => self.access_keys.label_of(id).is_some(),
+            // All public access to the bucket was removed. Test whether anything in it is public.
             Revocation::PublicAccess(name) => {
                 self.buckets.get(name).is_some_and(BucketSettings::is_public)
             }
+            // The servers' configuration made the whole bucket public, and that was then limited.
+            // The empty prefix tests whether everybody may read the whole bucket.
             Revocation::PublicSetting(name) => {
                 self.buckets.get(name).is_some_and(|settings| settings.lets_everybody_read(""))
             }
@@ -80,6 +85,7 @@ impl Files {
     /// API checks for the role `admin`; the native port has no such role. `subject` names, for the
     /// refusal, what the command manages.
     pub(super) fn require_http(&self, subject: &str) -> Result<(), Refusal> {
+        // The catalogue's stamp has the author of the entry that is being applied.
         let author = self.catalogue.stamp.as_ref().and_then(Stamp::author);
         match author.map(|author| author.via) {
             Some(Via::Http) => Ok(()),

@@ -1,9 +1,11 @@
 //! Tracks the files that are being read, so that a client can finish a download even if the file is
 //! deleted or replaced meanwhile.
 //!
-//! Content is requested page by page, so a reader is identified by the offset at which it will
-//! continue. A file is kept until all its readers have finished, or none has come back for a while.
-//! This table is local to each server, and applying entries does not depend on it.
+//! A client requests content page by page, and its queries carry no reader ID. So a reader is
+//! identified by the offset at which it will continue. The store calls `expect` with that offset
+//! when it returns a page, and `arrive` when the reader asks for the next page. A file is kept
+//! until all its readers have finished, or none has come back for a while. This table is local to
+//! each server, and applying entries does not depend on it.
 //!
 //! The storage keeps the chunks of a removed file that is being read, although no snapshot refers
 //! to them. The exception is a full disk, where deleting a file must free its space.
@@ -47,8 +49,8 @@ struct ActiveRead {
     /// The last state of the file, once it is removed. Until then only the catalogue holds the
     /// file, because a second reference would make each write copy it.
     removed: Option<Rc<File>>,
-    /// The time of the first `removed_chunks` call after the last read. It stands in for the time
-    /// of that read, because queries have no clock.
+    /// The approximate time of the last read. Queries have no clock, so a read only resets this
+    /// field to `None`. The next call of `removed_chunks`, which is given the time, fills it in.
     idle_since: Option<Duration>,
 }
 
@@ -71,8 +73,9 @@ impl ActiveReads {
     pub(crate) fn arrive(&mut self, uuid: Uuid, offset: u64) {
         let Some(file) = self.files.iter_mut().find(|file| file.uuid == uuid) else { return };
 
-        // A full list may have left readers out. It must never become empty, or the file would be
-        // dropped while those readers still need it.
+        // Once the list of readers is full, `expect` no longer adds to it, so the file may have
+        // readers that are not listed. Leave a full list as it is. If it became empty, the file
+        // would be dropped while those readers still need it.
         if file.readers.len() >= MAX_READERS {
             return;
         }
@@ -95,7 +98,8 @@ impl ActiveReads {
     }
 
     /// Drops the files that are no longer being read. Returns the chunks of the remaining files
-    /// that were deleted or replaced, which the storage must keep.
+    /// that were deleted or replaced, which the storage must keep. This is called for each
+    /// snapshot.
     pub(crate) fn removed_chunks(&mut self, now: Duration) -> BTreeSet<ContentHash> {
         let mut chunks = BTreeSet::new();
         let mut disk_budget = MAX_BYTES;
@@ -116,7 +120,8 @@ impl ActiveReads {
             }
 
             // Work out how much of the content is in memory, and how much is only on the disk. The
-            // content consists of pieces, followed by a short tail.
+            // content consists of immutable ("frozen") pieces, followed by a short tail that
+            // collects appends. A piece has no `bytes` once it is evicted from memory.
             let pieces = content.pieces_from(0);
             let on_disk: Vec<_> = pieces.filter(|piece| piece.bytes().is_none()).collect();
             let evicted_bytes: u64 = on_disk.iter().map(|piece| piece.len() as u64).sum();
@@ -130,7 +135,8 @@ impl ActiveReads {
             disk_budget -= disk_bytes;
             memory_budget -= memory_bytes;
             chunks.extend(on_disk.iter().map(|piece| piece.hash()));
-            // A tail that is not in memory is stored in a block, which must be kept too.
+            // A tail that is not in memory is stored in a block, which is a snapshot chunk with the
+            // records of several files. The storage must keep that chunk too.
             if let Some(block) = content.block() {
                 chunks.insert(block.id);
             }

@@ -73,6 +73,7 @@ impl PackedAttributes {
         let Some(others) = &self.others else { return Self { modified: now, others: None } };
         let old = self.unpack();
         if old.etag.is_none() && old.checksum.is_none() && others.layout.is_none() {
+            // There is nothing to drop, so keep sharing the encoded attributes.
             return self.at(now);
         }
         Self::new(Attributes { modified: None, etag: None, checksum: None, ..old }, now)
@@ -96,6 +97,7 @@ impl PackedAttributes {
 
     /// Restores attributes from what [`encoded`](Self::encoded) has returned.
     pub(crate) fn restored(modified: Option<Timestamp>, attributes: &[u8], layout: &[u8]) -> Self {
+        // The bug museum can switch on this deliberate bug.
         if is_on(Bug::SnapshotWithoutAttributes) {
             return Self { modified, others: None };
         }

@@ -30,7 +30,8 @@ use crate::protocol::scope::Scope;
 const MIN_PREFIX: usize = 4;
 const UUID_DIGITS: usize = 32;
 
-/// How many small files one call of `dismantle` frees. A file with many pieces counts as several.
+/// How many small files one call of `dismantle` frees. A file whose content is stored in many
+/// pieces takes longer to free, and counts as several.
 const DISMANTLED_FILES: usize = 8192;
 /// The maximum number of files for which `pack` rebuilds the map of names.
 const PACKED_FILES: usize = 1 << 18;
@@ -167,12 +168,14 @@ impl Catalogue {
         self.insert_restored(uuid, file)
     }
 
-    /// Adds a file like [`insert`](Self::insert), but leaves its stamp as it is.
+    /// Adds a file like [`insert`](Self::insert), but leaves its stamp as it is. A file from a
+    /// snapshot must keep the author and the time of its last change.
     pub(crate) fn insert_restored(
         &mut self,
         uuid: Uuid,
         mut file: File,
     ) -> Option<(Uuid, Rc<File>)> {
+        // The file's checksum covers its uuid and its name, so update it before `put` reads it.
         file.update_identity(uuid);
         let replaced_uuid = self.names.insert(file.name.clone(), uuid);
         self.put(uuid, Rc::new(file));
@@ -181,6 +184,7 @@ impl Catalogue {
             None => None,
         };
 
+        // The new name may have made one of the ranges in `sums` too large. If so, split it.
         self.sums.balance(|start| by_name(&self.names, &self.files, start));
         replaced
     }
@@ -227,8 +231,11 @@ impl Catalogue {
         self.get(uuid).ok_or(Refusal::Gone { uuid })
     }
 
-    /// Evicts the tail of a file (the bytes after its last piece) from memory, unless the file no
-    /// longer ends with `tail`. `block` contains the tail at the offset `start`.
+    /// Evicts the tail of a file from memory, once a snapshot has stored it. The tail is the short
+    /// end of the content, which collects appends.
+    ///
+    /// `block` is the snapshot chunk that contains the bytes `tail` at the offset `start`. The file
+    /// may have changed since that snapshot, so nothing is evicted unless its tail is still `tail`.
     pub(crate) fn evict_tail(
         &mut self,
         uuid: Uuid,
@@ -273,6 +280,8 @@ impl Catalogue {
 
     /// Restores every file in the undo log to its earlier state.
     pub(crate) fn rollback(&mut self) {
+        // Remove all changed files before putting any back, because a file's old name may belong to
+        // another of them by now.
         let changed = self.undo_log.end();
         for &uuid in changed.keys() {
             self.remove(uuid);

@@ -1,6 +1,7 @@
 //! Finds large files by their content hash, so that an identical file need not be stored again. The
-//! disk already stores equal chunks only once, but that is not enough: where an upload is cut into
-//! chunks depends on the speed of its connection.
+//! disk already stores equal chunks only once, but that is not enough. Where an upload is cut into
+//! chunks depends on the speed of its connection, so two uploads of the same bytes may have no
+//! chunk in common.
 //!
 //! The index is not part of a snapshot. Its results depend only on the files, so all servers agree.
 

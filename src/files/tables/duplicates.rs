@@ -1,10 +1,15 @@
 //! Keeps the bytes of a deduplicated upload until the chunks that it shares are verified.
 //!
-//! Deduplication must be the same on all servers, whatever their disks hold, so a new file
-//! immediately shares the pieces of an equal file. Each server then reads those pieces, and repairs
-//! any corrupted piece from the uploaded bytes. The server finishes this verification before it
-//! takes its next snapshot. Until then, its log or its latest snapshot has the uploaded bytes, so a
-//! crash loses nothing.
+//! If an upload has the same content as an existing file, the new file shares the stored pieces of
+//! that file. But one of those pieces may be corrupted on this server's disk, and dropping the
+//! upload would then discard a good copy. The server cannot check first and decide afterwards,
+//! because all servers must deduplicate alike, whatever their disks hold. So there are two steps:
+//!
+//! 1. The new file shares the pieces immediately, and this table keeps the uploaded bytes.
+//! 2. The server reads the shared pieces, and repairs any corrupted piece from the uploaded bytes.
+//!
+//! The server finishes this verification before it takes its next snapshot. Until then, its log or
+//! its latest snapshot has the uploaded bytes, so a crash loses nothing.
 //!
 //! This table is not part of a snapshot, and it affects no response.
 
@@ -16,8 +21,9 @@ use crate::content::chunk_cache::ChunkCache;
 use crate::content::{Content, HASH_STEP_BYTES};
 use crate::protocol::metadata::ContentHash;
 
-/// How many bytes of log entries may be applied while a verification is pending. Those bytes stay
-/// in memory until the next snapshot, so further entries must wait for the verification.
+/// How many bytes of log entries may be applied while a verification is pending. Applied bytes stay
+/// in memory until the next snapshot, and that snapshot waits for the verification. To bound the
+/// memory, entries beyond this limit wait for the verification too.
 const MAX_APPLIED_BYTES: u64 = 256 << 20;
 
 /// The uploads whose shared pieces are not verified yet, by their hashes.

@@ -112,6 +112,7 @@ impl File {
         cache: &ChunkCache,
         append: impl FnOnce(&mut Content),
     ) {
+        // Appending needs the end of the content in memory, and the hash of all that precedes it.
         self.content.prepare_to_append(cache);
         append(&mut self.content);
         self.set_attributes(self.attributes.appended(time), index);

@@ -66,15 +66,16 @@ pub(crate) struct History {
     since: u64,
     records: VecDeque<ChangeRecord>,
     stamps: VecDeque<StampedEntry>,
-    /// How many records were forgotten. Records are numbered from 0, so this is also the number of
-    /// the first one in `records`.
+    /// How many records were dropped from the front of `records`. Each record has a permanent
+    /// number, counted from 0, so the record with the number `n` is `records[n - forgotten]`.
     forgotten: u64,
     /// The numbers of the records that contain a removed file or replaced attributes, oldest first.
     /// A search for a removed file visits only these records.
     removals: VecDeque<u64>,
     /// The size of the removed files and replaced attributes that the records still hold.
     removed: RetainedBytes,
-    /// The total snapshot size of all files that were ever removed, including forgotten ones.
+    /// About how many bytes all files that were ever removed would take in a snapshot. This
+    /// includes the files that the history has forgotten.
     freed: u64,
 }
 
@@ -83,8 +84,9 @@ pub(crate) struct History {
 struct RetainedBytes {
     /// The total size of the removed files, whether they are in memory or on the disk.
     bytes: u64,
-    /// The memory taken by attributes, and by the tails of removed files. A tail is the bytes after
-    /// a file's last piece, and counts only if it was not evicted from memory.
+    /// The memory taken by attributes, and by the tails of removed files. A tail is the short end
+    /// of a file's content, which collects appends. It counts only if it was not evicted from
+    /// memory.
     tails: u64,
 }
 
@@ -170,7 +172,8 @@ impl History {
         self.since
     }
 
-    /// Returns the total snapshot size of all files that were ever removed, modulo 2^64.
+    /// Returns about how many bytes all files that were ever removed would take in a snapshot,
+    /// modulo 2^64.
     pub(crate) fn freed(&self) -> u64 {
         self.freed
     }
@@ -219,8 +222,9 @@ impl History {
     /// Adds the changes of an entry, and forgets what exceeds the limits.
     pub(crate) fn extend(&mut self, records: impl Iterator<Item = ChangeRecord>) {
         for record in records {
-            // Make room before the push, because a full queue would double its allocation.
-            // Never forget the entry that is being added here, or only a part of it would remain.
+            // Make room before the push, because pushing onto a full queue would double its
+            // allocation. Only an earlier log entry may be forgotten here. Forgetting the first
+            // changes of the entry that is being added would leave that entry incomplete.
             let is_full = self.records.len() >= self.limits.changes;
             let oldest_index = self.records.front().map(|oldest| oldest.change.index);
             if is_full && oldest_index < Some(record.change.index) {
@@ -236,6 +240,7 @@ impl History {
             self.records.push_back(record);
         }
 
+        // Enforce both bounds. The new entry alone may have more changes than the limit allows.
         while self.records.len() > self.limits.changes {
             self.forget_entry();
         }
@@ -274,6 +279,8 @@ impl History {
         let mut changes: Vec<Change> = Vec::new();
         let mut next = after;
         for (count, ChangeRecord { change, size, .. }) in self.records.range(first..).enumerate() {
+            // The bug museum can switch on this deliberate bug, which stops in the middle of an
+            // entry.
             if is_on(Bug::WatchSplitsEntry) && count >= limit {
                 return Ok((changes, next));
             }
@@ -285,6 +292,8 @@ impl History {
                 changes.push(visible_change);
             }
         }
+
+        // The entries after the last change have changed no file, so the client can skip them.
         Ok((changes, next.max(applied)))
     }
 

@@ -48,7 +48,8 @@ pub(crate) struct KeyedReply {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct IdempotencyKeys {
     clients: BTreeMap<u64, Rc<KeyedClient>>,
-    /// For each kind, the client IDs by `last_used`, which is unique because it is a log index.
+    /// For each kind, a map from `last_used` to the client's ID, so the least recently used client
+    /// comes first. No two clients have the same `last_used`, because it is a log index.
     by_use: [BTreeMap<u64, u64>; 2],
     /// For each kind, the [memory cost](memory_cost) of its stored answers.
     bytes: [u64; 2],
@@ -97,6 +98,7 @@ impl IdempotencyKeys {
         if stored.fingerprint != fingerprint {
             return refuse(Refusal::KeyReused { serial });
         }
+        // The bug museum can switch on this deliberate bug, which executes a retry again.
         if is_on(Bug::AppliesRetries) {
             return None;
         }

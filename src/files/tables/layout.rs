@@ -1,11 +1,17 @@
 //! Remembers where each file is in the latest durable snapshot, and which files have changed since.
 //! This makes the cost of a snapshot depend on the changes rather than on the size of the store.
 //!
-//! A snapshot stores the records of its files in blocks, and consecutive blocks form a *group* of a
-//! few hundred files. A list chunk refers to all chunks of a group, so the ID of that list stands
-//! for the whole group. Such a reference to a sequence of chunks is called a *subtree* (see
-//! `snapshot/tree.rs`). If no file of a group has changed, the next snapshot reuses the group's
-//! subtree, and does not look at its files.
+//! A snapshot is a sequence of chunks, which are organized as follows:
+//!
+//! - A *block* is a chunk with the records of several files. A *piece* is a chunk with a range of
+//!   one file's content.
+//! - A *group* is a run of consecutive blocks with their pieces. It has a few hundred files.
+//! - A *list* is a chunk that refers to other chunks. One list refers to all chunks of a group, so
+//!   the ID of that list stands for the whole group. Such a reference is called a *subtree* (see
+//!   `snapshot/tree.rs`).
+//!
+//! If no file of a group has changed, the next snapshot reuses the group's subtree, and does not
+//! look at its files.
 //!
 //! The catalogue calls `Layout::record` before every change. The code that writes a snapshot calls
 //! `Layout::begin` first, and `Layout::set` once the snapshot is durable.
@@ -39,14 +45,15 @@ pub(crate) type Key = (u64, Uuid);
 pub(crate) type PartKey = (Uuid, u32);
 
 /// The reusable blocks of multipart uploads in a snapshot, by the key of their first record. A
-/// block is reusable if its boundary does not depend on what follows it.
+/// block is reusable if it would end at the same record, whichever records come after it.
 pub(crate) type PartBlocks = BTreeMap<PartKey, Rc<PartBlock>>;
 
 /// A snapshot's block of multipart uploads and parts, with the pieces that follow it.
 #[derive(Debug)]
 pub(crate) struct PartBlock {
-    /// The uploads and parts in the block. They are copied on write, so an item is unchanged if the
-    /// store still has the same allocation.
+    /// The uploads and parts in the block. These pointers only serve to detect changes. An item
+    /// moves to a new allocation when it is changed, so it is unchanged if the store still has it
+    /// at the same address.
     pub(crate) items: Vec<Weak<dyn Any>>,
     pub(crate) subtree: Subtree,
 }
@@ -73,8 +80,9 @@ pub(crate) struct Contents {
 }
 
 /// The contents of the latest durable snapshot, and the changes since. Clones share this state.
-/// The state is `None`, and no change is recorded, until the first snapshot with list chunks
-/// begins.
+///
+/// Only a snapshot format that has lists can reuse groups. So the state is `None`, and no change is
+/// recorded, until the first snapshot in such a format begins.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Layout(Rc<RefCell<Option<Recorded>>>);
 
@@ -124,7 +132,9 @@ impl Layout {
     pub(crate) fn set(&self, contents: Contents, change_count: u64) {
         let Some(recorded) = &mut *self.0.borrow_mut() else { return };
 
-        // The snapshot cannot be reused if changes that came after it have been dropped already.
+        // `included` is how many elements of `changes` the snapshot contains. The subtraction fails
+        // if `changes` overflowed while the snapshot was being written. Some later changes are then
+        // unknown, so the snapshot cannot be reused.
         let Some(included) = change_count.checked_sub(recorded.earlier) else { return };
 
         recorded.changes = recorded.changes.split_off(included as usize);

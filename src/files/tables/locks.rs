@@ -1,6 +1,6 @@
-//! The table of locks. A lock is a file with a TTL and a fencing token. The table is separate from
-//! the catalogue, so that a renewal neither copies a file nor changes a block of files in the next
-//! snapshot.
+//! The table of locks. A lock is a file with a TTL and a fencing token. These two are kept here,
+//! apart from the catalogue of files, so that renewing a lock does not change its file. A change
+//! would copy the file, and make the next snapshot rewrite the chunk that has the file's record.
 //!
 //! A fencing token contains the log index of the entry that acquired the lock. That *token index*
 //! is the key of this table.
@@ -139,6 +139,7 @@ impl Locks {
 
     /// Restores every lock in the undo log to its earlier state.
     pub(crate) fn rollback(&mut self) {
+        // Remove every changed lock, and then put back those that existed before the batch.
         let changed = self.undo_log.end();
         for &index in changed.keys() {
             if let Some(lock) = self.get(index) {

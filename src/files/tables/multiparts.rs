@@ -28,7 +28,8 @@ const MAX_EXPIRED: usize = 256;
 #[derive(Debug)]
 pub(crate) struct Part {
     pub(crate) info: PartInfo,
-    /// The content of the part. All of it is in pieces, so all of it can be evicted from memory.
+    /// The content of the part. Unlike a file's content, it has no tail that collects appends. It
+    /// consists only of immutable pieces, so all of it can be evicted from memory.
     pub(crate) content: Content,
 }
 
@@ -61,6 +62,7 @@ pub(crate) struct Multiparts {
     parts: usize,
     /// The total size of all parts.
     bytes: u64,
+    /// The total size of the parts in each bucket.
     pub(crate) bucket_sizes: BucketSizes,
     /// The size of all parts that were ever dropped or replaced.
     freed: u64,
@@ -197,7 +199,8 @@ impl Multiparts {
         true
     }
 
-    /// Changes an upload, if it exists.
+    /// Changes an upload, if it exists. The upload is removed and inserted again, which keeps the
+    /// table's totals and checksum up to date.
     pub(crate) fn change(&mut self, id: Uuid, change: impl FnOnce(&mut OpenMultipart)) {
         if let Some(mut upload) = self.remove(id).map(Rc::unwrap_or_clone) {
             change(&mut upload);
@@ -245,8 +248,9 @@ impl Multiparts {
 
     /// Returns one page of the open uploads in `scope`, grouped into folders.
     ///
-    /// The page begins after the name `selection.after`. Several uploads can have that name, so it
-    /// also includes the uploads with that name whose IDs are higher than `after_id`.
+    /// Uploads are sorted by name, and then by ID, because several uploads can have the same name.
+    /// The page begins after the upload with the name `selection.after` and the ID `after_id`.
+    /// Without an `after_id`, it begins after all uploads with that name.
     pub(crate) fn list(
         &self,
         scope: Scope<'_>,
@@ -261,7 +265,9 @@ impl Multiparts {
         let mut listing = MultipartListing::default();
 
         for (name, id) in self.below(prefix, start) {
-            // Skip the folders and uploads that this page or an earlier page has listed already.
+            // An upload in a subfolder is listed only as that folder. Skip the folders and uploads
+            // that this page or an earlier page has listed already. On the first page, `after` is
+            // `None`, which is less than every `Some`.
             let folder = selection.folder_of(name);
             let is_new = match folder {
                 Some(_) => {

@@ -132,7 +132,8 @@ impl NameSums {
         }
     }
 
-    /// Returns the sum of the files whose names begin with a prefix.
+    /// Returns the totals of the files whose names begin with `prefix`. A whole block contributes
+    /// its stored sum, and a partial block is added up file by file.
     pub(super) fn below<'a, I: Iterator<Item = &'a File>>(
         &self,
         prefix: &str,
@@ -151,8 +152,9 @@ impl NameSums {
         start: &str,
         files_from: impl Fn(&str) -> I,
     ) -> Option<&'a str> {
-        // Skip each whole block whose names have no more slashes than the prefix, because none of
-        // them is in a subfolder.
+        // Skip each whole block that has no name in a subfolder. The number of slashes shows that
+        // without visiting the names. For example, a name directly below the prefix `a/b/` has 2
+        // slashes. So a block of 100 names has a subfolder only if it has more than 200 slashes.
         let prefix_slashes = slashes_in(prefix);
         let has_subfolder = |sum: Sum| sum.slashes > sum.names * prefix_slashes;
         let sections =
@@ -166,8 +168,9 @@ impl NameSums {
         })
     }
 
-    /// Splits the names with `prefix`, from `start` on, at the block boundaries. The first and the
-    /// last section may be only part of a block, so they have no sum.
+    /// Takes the range of names that begin with `prefix`, from `start` on, and cuts it into
+    /// sections at the block boundaries. The first and the last section may be only part of a
+    /// block, so they have no sum. Each section between them is a whole block.
     fn sections<'a>(
         &'a self,
         prefix: &'a str,

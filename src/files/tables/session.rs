@@ -1,6 +1,6 @@
 //! The session table makes requests exactly-once (Raft thesis, section 6.3). A client numbers its
 //! requests, and the table keeps each response until the client acknowledges it, so that a retry is
-//! answered without being executed again. Typed state machines use this table, too.
+//! answered without being executed again. Custom state machines use this table, too.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
@@ -44,7 +44,8 @@ pub struct Session {
     replies: VecDeque<StoredReply>,
     /// The combined checksum and memory cost of the answers in `replies`.
     kept: Total,
-    /// What the session adds to the checksum and the memory cost of the whole table.
+    /// What the session adds to the checksum and the memory cost of the whole table. Unlike `kept`,
+    /// its checksum also covers the session's ID, `last_used` and `acknowledged`.
     total: Total,
 }
 
@@ -133,6 +134,7 @@ impl Session {
 
     /// Returns the position in `replies` of the answer to a request that was applied before.
     fn find_reply(&self, serial: u64) -> Option<usize> {
+        // The bug museum can switch on this deliberate bug, which executes a retry again.
         if is_on(Bug::AppliesRetries) {
             return None;
         }
@@ -140,11 +142,14 @@ impl Session {
     }
 
     /// Returns the position in `replies` of the answer to a retried request, or `None` if the
-    /// request is new. This works both before and after the answers that the request acknowledges
-    /// are dropped.
+    /// request is new.
+    ///
+    /// A request also acknowledges earlier answers. The result is correct whether or not the caller
+    /// has dropped those answers yet.
     ///
     /// # Errors
-    /// If the session is full, or the request itself was acknowledged.
+    /// If the session has too many unacknowledged answers to store another, or if the client has
+    /// already acknowledged the answer to this request.
     fn look_up(&self, request: RequestId, limits: &Limits) -> Result<Option<usize>, Refusal> {
         let serial = request.serial;
         let acknowledged = self.acknowledged.max(request.acknowledged);
@@ -274,7 +279,8 @@ impl Sessions {
     /// and returns the IDs of the expired sessions.
     ///
     /// The session whose answers take the most memory goes first, so a client with large answers
-    /// cannot cause sessions with small answers to expire. The session `used` never expires here.
+    /// cannot cause sessions with small answers to expire. `used` is the session of the current
+    /// request, and never expires here.
     pub fn expire_largest(&mut self, used: u64, limits: &Limits) -> Vec<u64> {
         let mut expired = Vec::new();
         while self.total.bytes > limits.answer_bytes {

@@ -97,9 +97,13 @@ impl Tokens {
         in_files: &[String],
         level: FeatureLevel,
     ) -> Result<(), Refusal> {
-        // If the token is not in the table but has a creation time, it comes from a backup, in
-        // which it was revoked. Keep that time, because `make_room_for_revocation` only ever
-        // forgets tokens that have a creation time.
+        // A token that is not in the table has one of two origins:
+        //
+        // - It is listed in a token file, and has no creation time.
+        // - It comes from a backup, in which it was revoked, and has a creation time.
+        //
+        // Keep that time, from the feature level `RECOVERY` on. Without it, the token would look
+        // like one from a token file, and `make_room_for_revocation` could never forget it.
         let created = if level >= FeatureLevel::RECOVERY { token.created } else { None };
         let known = self.tokens.get(&token.hash).cloned();
         let token = known.unwrap_or(BearerToken { created, is_revoked: false, ..token });

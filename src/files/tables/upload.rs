@@ -2,12 +2,17 @@
 //! which are collected here until a command makes them a file, or part of one.
 //!
 //! Chunks may arrive out of order. The *gapless beginning* of an upload is the data from offset 0
-//! up to the first missing byte, and chunks after that gap are *ahead*. The *base* of an upload is
-//! the content that it will be appended to. The upload's hash continues the hash of the base, so
-//! the upload must be hashed again if the base changes.
+//! up to the first missing byte, and chunks after that gap are *ahead*.
 //!
-//! Such hashing can take long. So before the store applies a command, it may try the command in a
-//! *dry run*, which is rolled back, to find the uploads that must be hashed first.
+//! Every file has a hash of its content. An upload is hashed while it arrives, so that the command
+//! that consumes it need not hash it all at once. A hash can only be extended at its end. So an
+//! upload that will be appended to a file *continues* the hash of that file's content, which is
+//! called the upload's *base*. The base of a new file is empty.
+//!
+//! If the base changes before the upload is consumed, the whole upload must be hashed again, which
+//! can take long. So before the store applies a command, it may try the command in a *dry run*,
+//! which is rolled back. The dry run finds the uploads that need hashing, and the store then hashes
+//! them in short steps.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -30,8 +35,8 @@ use crate::protocol::refusal::Refusal;
 pub(crate) struct Upload {
     /// The content that the upload is to be appended to, as it was when the upload began.
     pub(crate) base: Base,
-    /// The hash of the content that this upload's hash continues. It equals `base.hash`, unless the
-    /// base has changed since the upload began.
+    /// The hash of the content that this upload's hash currently continues. It starts as
+    /// `base.hash`, which never changes. `Uploads::rebase` updates it if the base has changed.
     pub(crate) hashed_after: ContentHash,
     /// The data from offset 0 up to the first missing byte.
     pub(crate) content: Content,
@@ -47,9 +52,13 @@ pub(crate) struct Upload {
 /// Identifies the content that an upload is to be appended to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Base {
-    /// The file that the upload will be appended to, or `None` if the upload will become a new
-    /// file. A part of a multipart upload has the nil uuid here. Its hash does not continue a file,
-    /// but is computed for the offset that the part is expected to have in the completed file.
+    /// What the upload is for:
+    ///
+    /// - `None`: the upload will become a new file.
+    /// - The nil uuid: the upload will become a part of a multipart upload. Its hash does not
+    ///   continue a file, but is computed for the offset that the part is expected to have in the
+    ///   completed file.
+    /// - Any other uuid: the upload will be appended to that file.
     pub(crate) file: Option<Uuid>,
     /// The hash of the base's content when the upload began. It shows whether the base has changed
     /// since.
@@ -76,9 +85,9 @@ pub(crate) struct Uploads {
     /// Whether a dry run is in progress, whose changes will all be rolled back. A dry run does not
     /// hash staged uploads, so the hashes that depend on them are wrong.
     pub(crate) is_dry_run: bool,
-    /// The first upload that the dry run consumed and that still needs hashing, with the content
-    /// that it was appended to. An upload needs hashing if its hash is incomplete, or continues
-    /// other content.
+    /// The result of a dry run: the first upload that the command consumed and that still needs
+    /// hashing, with the base that the command appended it to. An upload needs hashing if some of
+    /// its chunks are not hashed yet, or if its hash continues a different base.
     pub(crate) unhashed: Option<(UploadKey, Content)>,
 }
 
@@ -93,7 +102,9 @@ impl Upload {
         Self::resume(base, content)
     }
 
-    /// Recreates an upload, as from a snapshot. `content` continues the current state of the base.
+    /// Creates an upload without any chunks, for example to restore one from a snapshot. `content`
+    /// is empty, and its hash continues the base as it is now. That may differ from `base`, which
+    /// describes the base as it was when the upload began.
     pub(crate) fn resume(base: Base, content: Content) -> Self {
         Self {
             base,
@@ -186,8 +197,9 @@ impl Upload {
         }
     }
 
-    /// Returns whether the upload has to be hashed before it is appended to `base`. An upload
-    /// without pieces has nothing to hash.
+    /// Returns whether the upload has to be hashed before it is appended to `base`. Only the pieces
+    /// of a content are hashed in advance, and not the short tail that follows them. So a small
+    /// upload, which has no pieces, has nothing to hash.
     fn is_unhashed(&self, base: &Content) -> bool {
         self.content.has_pieces() && (self.hashed_after != base.hash() || !self.content.is_hashed())
     }
@@ -217,6 +229,7 @@ impl Uploads {
         self.freed
     }
 
+    /// Records that this many uploaded bytes were dropped, and are not part of any file.
     pub(crate) fn add_freed(&mut self, bytes: u64) {
         self.freed = self.freed.wrapping_add(bytes);
     }
@@ -247,6 +260,8 @@ impl Uploads {
         self.uploads.first_key_value().map(|(&key, upload)| (key, upload))
     }
 
+    /// Removes the upload with the lowest key. A snapshot calls this on its own clone of the table,
+    /// as it writes the uploads one by one.
     pub(crate) fn pop_first(&mut self) {
         if let Some((key, _)) = self.first() {
             self.remove(key);
@@ -329,9 +344,10 @@ impl Uploads {
     pub(crate) fn hash_some(&mut self, key: UploadKey, cache: &ChunkCache) -> bool {
         let Some(staged) = self.uploads.get_mut(&key).map(Rc::make_mut) else { return false };
 
-        // The hash becomes replicated state, so all servers must compute the same value.
-        // `insisting` makes the cache try to read even the chunks that this server has marked as
-        // lost.
+        // The hash becomes replicated state, so all servers must compute the same value. The cache
+        // normally fails at once for a chunk that this server has marked as lost, which means
+        // corrupted beyond repair. But another server may have recovered that chunk, so `insisting`
+        // makes the cache try to read it anyway.
         cache.insisting(|| staged.content.hash_some(cache))
     }
 

@@ -82,12 +82,14 @@ impl<'a> State<'a> {
     fn undo(self, uuid: Uuid, record: &'a ChangeRecord) -> Self {
         let ChangeRecord { change, before, .. } = record;
 
-        // The state before a change that removed data, if the history still has that data.
+        // Returns the state before a change that removed a file or replaced its attributes. That
+        // state is `Forgotten` if the history has dropped the old data to stay within its limits.
         let removed = || match before {
             Before::Removed(file) => Self::Known(Version::of(file)),
             _ => Self::Forgotten { deleted: change.index },
         };
         match (&change.kind, before, self) {
+            // The change created the file.
             (ChangeKind::Created { .. }, ..) if change.uuid == uuid => Self::Absent,
             // The file was replaced by a new file with the same name, or deleted.
             (ChangeKind::Created { replaced, .. }, ..) if *replaced == Some(uuid) => removed(),
@@ -206,6 +208,7 @@ impl<'a> Versions<'a> {
             match &change.kind {
                 ChangeKind::Created { replaced, .. } if has_name() => *replaced,
                 ChangeKind::Deleted { .. } if has_name() => Some(change.uuid),
+                // A file was renamed to this name, so the name was free before.
                 ChangeKind::Renamed { .. } if has_name() => None,
                 ChangeKind::Renamed { from } if from.as_str() == name => Some(change.uuid),
                 _ => owner,
@@ -216,7 +219,8 @@ impl<'a> Versions<'a> {
     /// Returns the uuids in this range that files had at this index, in order. The result may be
     /// incomplete, but has enough uuids to report an ambiguous reference.
     fn uuids(self, lowest: Uuid, highest: Uuid, index: u64) -> impl Iterator<Item = Uuid> {
-        // For each file that was created or removed after `index`, whether it existed at `index`.
+        // For each file that was created or removed after `index`, find out whether it existed at
+        // `index`. The loop goes back in time, so the earliest change of a uuid decides.
         let mut existed = BTreeMap::new();
         for ChangeRecord { change, .. } in self.since(index) {
             match change.kind {

@@ -62,6 +62,7 @@ impl Harness {
 
     /// Replaces the store with one that is restored from a snapshot of it.
     pub(super) fn restart_from_snapshot(&mut self) {
+        // `freeze` begins a snapshot, which then yields its chunks one by one.
         let mut frozen = self.store.freeze();
         let mut restore = self.store.restore();
         while let Some((id, chunk)) = frozen.next_chunk() {
@@ -157,8 +158,9 @@ impl ChunkStore for MemoryChunkStore {
 }
 
 impl MemoryChunkStore {
-    /// Takes a snapshot of a store that uses this chunk store, and drops all other chunks. Returns
-    /// how many chunks the snapshot supplied with their bytes, and not only by ID.
+    /// Takes a snapshot of a store that uses this chunk store, and drops the chunks that are not
+    /// part of that snapshot. Returns how many chunks were written. The other chunks were stored
+    /// already, so the snapshot gave only their IDs.
     pub(super) fn take_snapshot(&self, store: &mut FileStore) -> usize {
         let mut frozen = store.freeze();
         let mut ids = Vec::new();
@@ -175,6 +177,7 @@ impl MemoryChunkStore {
         assert!(ids.iter().all(|id| self.has_chunk(id)));
         *self.snapshot.borrow_mut() = ids;
 
+        // Let the store evict from memory the content that it can now read from the chunk store.
         frozen.mark_durable();
         while store.evict_next_block() {}
         written
@@ -220,6 +223,7 @@ pub(super) fn name(number: u8) -> String {
 pub(super) fn command() -> impl Strategy<Value = (Command, Vec<u8>)> {
     let name = || (0..4_u8).prop_map(name);
     let some_uuid = || (1..6_u128).prop_map(|number| uuid(number << 100));
+    // The data is either small, or near the 16 KiB from which it is stored as a piece of its own.
     let data = || {
         let length = prop_oneof![0..300_usize, 15_000..18_000_usize];
         (length, 0..250_usize).prop_map(|(length, seed)| pattern(length, seed))
@@ -234,8 +238,9 @@ pub(super) fn command() -> impl Strategy<Value = (Command, Vec<u8>)> {
         4 => (name(), data()).prop_map(|(file, data)| (Command::Append { file }, data)),
         1 => name().prop_map(|file| (Command::Delete { file }, Vec::new())),
         1 => (name(), name()).prop_map(|(file, name)| (Command::Rename { file, name }, Vec::new())),
-        // Uploads are divided into slots of 9,000 bytes. A chunk of two slots is large enough to be
-        // a piece.
+        // The offsets and sizes of uploads are multiples of a 9,000-byte slot, so that random
+        // chunks often fit together. A chunk of two slots is large enough to be stored as a piece
+        // of its own, and a chunk of one slot is not.
         6 => (some_uuid(), 0..4_u64, 1..3_usize, prop::option::of(some_uuid())).prop_map(
             |(upload, first_slot, slots, onto)| {
                 let offset = first_slot * 9000;

@@ -11,7 +11,8 @@ use crate::{
 };
 
 impl Harness {
-    /// Runs a command that has no data. Its author is `name`, who has connected through `via`.
+    /// Runs a command that has no data. Its author is `name`, who has connected through `via` with
+    /// a token whose hash is `#NAME`.
     pub(crate) fn run_as(&mut self, via: crate::Via, name: &str, command: Command) -> Reply {
         let request = Author::new(via, name, Some([10, 0, 0, 9].into()))
             .with_token(crate::internal::TokenId::of(&format!("#{name}")))
@@ -35,6 +36,8 @@ impl Harness {
     /// Prepares and applies a [timed](Self::timed_request) request.
     pub(crate) fn run_timed(&mut self, command: Command, data: &[u8]) -> Reply {
         let payload = self.timed_request(command, data);
+        // `prepare` does one step of any long work that the command needs, such as hashing an
+        // upload. It returns `false` once the command can be applied quickly.
         while self.store.prepare(self.log.len() as u64 + 1, &payload) {}
         self.apply(payload)
     }

@@ -50,6 +50,8 @@ impl Control {
     /// Waits until the cluster is in the state that `goal` describes. Returns `None` if the server
     /// stops first, or if it runs the file store instead of a custom state machine.
     pub async fn reach(&self, goal: Goal) -> Option<Result<(), Missed>> {
+        // The relay forwards administrative commands to the leader. Only a server with a custom
+        // state machine has one.
         let relay = self.admin.relay.clone()?;
         self.run(async move { relay.reach(&goal).await }).await
     }

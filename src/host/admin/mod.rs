@@ -59,7 +59,9 @@ pub(crate) struct AdminService {
     pub(crate) relay: Option<Relay>,
     pub(crate) links: Links,
     pub(crate) health: HealthMonitor,
+    /// The server's recent elections, disk repairs and S3 errors. They are kept only in memory.
     pub(crate) incidents: Incidents,
+    /// The incidents that are stored on disk, and reported until an administrator dismisses them.
     pub(crate) open_incidents: OpenIncidents,
     /// The Prometheus metrics.
     pub(crate) registry: Registry,
@@ -68,8 +70,10 @@ pub(crate) struct AdminService {
     /// Reads the restore points from the archive when there is no leader, because only a leader
     /// keeps track of them.
     pub(crate) archive_reader: Option<Archive>,
+    /// What the state machine adds to the process: routes, metrics and background tasks.
     pub(crate) services: Arc<dyn Services>,
-    /// Returns a partial checkup, from the settings, the credentials and the clock alone.
+    /// Returns the part of a checkup that follows from the settings, the credentials and the clock
+    /// alone. A checkup is the server's health report for `jangada doctor`.
     pub(crate) examine_setup: Box<dyn Fn() -> Checkup + Send + Sync>,
     /// When the server started.
     pub(crate) began: Instant,
@@ -110,8 +114,9 @@ impl AdminService {
         }
         let archive = self.archive_reader.as_ref()?;
 
-        // The identity selects this cluster's restore points. It contains the bootstrap ID, which a
-        // server with an empty data directory does not know.
+        // An archive can hold the restore points of several clusters, and the identity selects
+        // those of this cluster. It contains the bootstrap ID, which `founding` returns. A
+        // recovering server has started with an empty data directory, and does not know that ID.
         let identity = if status.recovering {
             None
         } else {
@@ -147,6 +152,7 @@ impl AdminService {
         };
 
         let replication = observation.raft.peers.iter().find(|peer| peer.id == id);
+        // A peer has `fetched` only while it is being sent a snapshot.
         let progress = replication.map(|peer| Progress {
             match_index: peer.match_index.0,
             alive: peer.alive,
@@ -155,7 +161,8 @@ impl AdminService {
 
         let round_trip = stats.as_ref().and_then(|stats| stats.round_trip);
         let connected = is_self || stats.is_some_and(|stats| stats.connected.is_some());
-        // Even a connected member can be refused, because it runs another state machine.
+        // Find out why this server refuses the member, if it does. A connected member can only be
+        // refused for running another state machine.
         let refusal = if connected { peers.machines().mismatch(id) } else { peers.refusal(id) };
 
         Member {
@@ -214,8 +221,11 @@ impl AdminService {
         }
     }
 
-    /// Adds to `reasons` the peers that this server refuses to work with. In most cases such a peer
-    /// does not make the server unready, and is listed only if there is another reason already.
+    /// Adds the peers that this server refuses to work with to `reasons`, the list of reasons why
+    /// the server is not ready.
+    ///
+    /// Any entry in that list makes the server unready, and a refused peer usually should not. So,
+    /// apart from the two cases below, such peers are added only if the list is not empty anyway.
     fn add_refused_peers(&self, reasons: &mut Vec<String>) {
         let ClusterView { leader, members } = self.handle.cluster_view();
 
@@ -246,10 +256,13 @@ impl Admin for AdminService {
             let raft = &observation.raft;
             let members = raft.configuration.members();
 
-            // A server counts as recovering until it has a durable entry or snapshot, even if the
-            // Raft core says otherwise. The core of an initial member has recovered once it has
-            // voted, but the disk may not record that before the first entry. A snapshot counts
-            // too, because there is no durable entry while a snapshot is being written.
+            // A server is *recovering* if it has started with an empty data directory, and has not
+            // caught up yet. The Raft core of an initial member leaves that state as soon as it has
+            // voted, but its disk may not record that before the first entry. So report the server
+            // as recovering until it has data on its disk, even if the core says otherwise.
+            //
+            // A snapshot counts as such data, because the core reports no durable entry while a
+            // snapshot is being written.
             let has_durable_data = raft.durable_index.max(raft.snapshot) != Index(0);
 
             Ok(Status {
@@ -286,6 +299,7 @@ impl Admin for AdminService {
                 return Err(Problem::new(Code::Refused, why));
             }
             match &self.relay {
+                // The `None` says that the request has no address for a new member.
                 Some(relay) => relayed(relay, relay::Order::Change(request, None)).await,
                 None => self.handle.change(request).await.map_err(|error| self.refusal(&error)),
             }
@@ -332,6 +346,8 @@ impl Admin for AdminService {
         })
     }
 
+    /// Returns a message if no majority of the servers has `bytes` of free space. If `hopeful` is
+    /// true, space that the servers are about to free counts as free.
     fn lack_of_space(&self, bytes: u64, hopeful: bool) -> AdminFuture<'_, Option<String>> {
         Box::pin(async move { Ok(self.handle.lack_of_space(bytes, hopeful).await) })
     }
@@ -383,6 +399,8 @@ impl Admin for AdminService {
 
     fn dismiss(&self, name: String) -> AdminFuture<'_, ()> {
         Box::pin(async move {
+            // This server's disk loss is also remembered in `incidents`, as its last repair. Forget
+            // it there too.
             if name == Incident::new(IncidentKind::DiskLosesData, self.handle.id().0).name() {
                 self.incidents.forget_repair();
             }
@@ -458,6 +476,7 @@ impl Admin for AdminService {
         Some((self.machine_admin.as_deref()?, &self.handle))
     }
 
+    /// Returns the bootstrap ID, if this server knows it.
     fn founding(&self) -> Option<Uuid> {
         self.links.peers.bootstrap().id()
     }
@@ -500,7 +519,8 @@ impl Admin for AdminService {
     }
 
     fn is_stopping(&self) -> bool {
-        // The value changes only once, to `true`. An error means that the server has stopped.
+        // The value changes only once, to `true`, so any change means that the server is stopping.
+        // An error means that the server has already stopped, and dropped the sender.
         self.stopping.has_changed().unwrap_or(true)
     }
 }

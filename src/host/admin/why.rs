@@ -29,7 +29,8 @@ pub(crate) async fn answer(
 ) -> Result<String, Problem> {
     let inquiry = parse_inquiry(question)?;
 
-    // Handle the questions that the recorded events cannot answer.
+    // Handle the questions that the recorded events cannot answer. `inquiry.at` is set if the
+    // question is about an earlier time.
     match inquiry.question {
         AnyQuestion::NotCommitted(index) if inquiry.at.is_none() => {
             let observation = handle.observe().await.ok_or_else(unanswered)?;

@@ -86,9 +86,11 @@ pub fn bootstrap_if_missing(
         return Ok((found.cluster, false));
     }
 
-    // Several voters must all be given the same UUID. A sole voter must not be given one: it has
-    // nobody to ask whether a cluster with that UUID exists already, and could bootstrap that
-    // cluster a second time. So it generates a new UUID.
+    // Where the cluster's UUID comes from depends on the number of voters:
+    //
+    // - Several voters must agree on the UUID, so the operator must give it.
+    // - A sole voter generates a new UUID, and must not be given one. It has nobody to ask whether
+    //   a cluster with that UUID exists already, and could bootstrap that cluster a second time.
     let cluster = match (cluster, voters) {
         (None, [_]) => Uuid::new_v4(),
         (None, _) => return Err(BootstrapError::NoCluster),

@@ -2,10 +2,12 @@
 //! different releases can work together. This module sets it at bootstrap, and raises it when an
 //! operator asks.
 //!
-//! The level is raised in two steps, like a write-ahead log:
+//! A binary that is too old for a level must never apply data of that level. So the level is raised
+//! in two steps:
 //!
 //! 1. A server records the level in its data directory, which older binaries refuse to open from
-//!    then on. [`Levels`] makes every other server do the same before it receives anything more.
+//!    then on. Before the server sends anything more to a peer, [`Levels`] announces the new level.
+//!    The peer records that level too, or is disconnected if it is too old.
 //! 2. Only then may a log entry raise the level of the replicated state.
 //!
 //! So no older binary ever receives that entry, even if a member is added or downgraded after the
@@ -49,7 +51,8 @@ pub(crate) fn track(server: &Replica, directory: &DataDir, has_files: bool) -> A
         server.follow_level(move || FeatureLevel::new(recorded.current()));
     }
 
-    // A new cluster starts at the level that its data directory was created for.
+    // A new cluster starts at the level that its data directory was created for. Raise the level to
+    // that when the event `Founded` reports that this server takes part in the bootstrap.
     if let Some(level) = directory.bootstrap_level() {
         let levels = levels.clone();
         let founders = directory.founders();

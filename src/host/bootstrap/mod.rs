@@ -8,11 +8,20 @@
 //! new. Here no operator has, and a member that does not respond may hold the data. So this module
 //! waits for all initial members, however long that takes.
 //!
-//! A *founder* is an initial member. A bootstrap that needs all founders is *unanimous*, and
-//! `PreVoteGate` enforces it. The *charter* is the record in the data directory that says which
-//! bootstrap of the cluster the server belongs to. A *later replica* is a peer that is not a
-//! founder, because the cluster has grown since its bootstrap. A *pre-vote* is a trial vote: a
-//! candidate starts a real election only after a majority has granted it a pre-vote.
+//! The waiting is done with *pre-votes*. These are trial votes: a candidate starts a real election
+//! only after a majority has granted it a pre-vote. `PreVoteGate` hides the granted pre-votes from
+//! the Raft core until all initial members have granted theirs, so no election starts before that.
+//!
+//! This module uses the following terms:
+//!
+//! - A *founder* is an initial member.
+//! - A bootstrap is *unanimous* if it needs all founders, and not only a majority.
+//! - A *later replica* is a peer that is not a founder, because it was added after the bootstrap.
+//! - A server is *recovering* if it may have lost its disk, and with it the record of its votes. It
+//!   then votes only to bootstrap a cluster.
+//! - The *charter* is a record in the data directory. A cluster can be bootstrapped again with the
+//!   same UUID, and the charter says which of these bootstraps the server belongs to. The
+//!   *bootstrap ID* is derived from it.
 
 pub(crate) mod data_directory;
 pub(crate) mod level;
@@ -125,6 +134,7 @@ pub(crate) fn cluster_of(settings: &Settings) -> Result<Uuid, ServerError> {
 /// Returns whether a server has neither a log entry nor a snapshot.
 pub(crate) fn is_empty(directory: &DataDir) -> bool {
     let storage = directory.storage();
+    // `read` asks for the first log entry, without a limit on its size.
     storage.snapshot().is_none() && storage.read(Index(0), Index(1), u64::MAX).is_empty()
 }
 
@@ -140,10 +150,14 @@ pub(crate) fn of_directory(
     let storage = directory.storage();
     let state_if_empty = is_empty(directory).then(|| storage.load().persistent);
 
-    // A salvage leaves the charter `salvaged TERM`, which makes the server choose a new bootstrap
-    // ID. If the server is no longer in that term, an older release has run on the directory since,
-    // without updating the charter. That release has started the cluster without a bootstrap ID,
-    // and the cluster's other servers know none. So ignore the charter in that case.
+    // A salvage creates a new cluster from this server's data. It writes the text `salvaged TERM`
+    // in place of a charter, where `TERM` is the server's term at that time. There are two cases:
+    //
+    // - The server is still in that term, so the new cluster has not started yet. The record
+    //   `salvaged` makes the server choose a new bootstrap ID.
+    // - The term has changed, so an older release has run on the directory, without updating the
+    //   charter. That release has started the cluster without a bootstrap ID, and the other servers
+    //   know none. Ignore the record, so that this server has none either.
     let is_current = |term: &str| term.parse() == Ok(storage.load().persistent.current_term.0);
     let record = match directory.charter().and_then(|record| record.strip_prefix("salvaged ")) {
         Some(term) => is_current(term).then_some("salvaged"),
@@ -167,6 +181,8 @@ pub(crate) fn of_directory(
 
 /// Returns the bootstrap ID in the charter of a server that has data, if the charter has one.
 pub fn bootstrap_id_in(server: ServerId, charter: Option<&str>) -> Option<Uuid> {
+    // Only parse the charter. `None` says that the server is not empty, and the two functions are
+    // stubs, because nothing is to be generated or saved.
     Bootstrap::of_server(server, None, charter, Uuid::nil, |_| Ok(())).ok()?.id()
 }
 
@@ -186,8 +202,9 @@ pub(crate) fn later_replicas(config: &Config, directory: &DataDir) -> Vec<Server
 /// is recovering and knows no leader. This task is needed because the Raft core asks only the
 /// founders.
 ///
-/// A replica that is waiting to join refuses the pre-vote. It gives the reason `Recovering` only if
-/// its log is empty. The replies arrive at `PreVoteGate`, which evaluates them.
+/// The request only serves as a probe, and the answer is in the reason for which a replica refuses
+/// it. The reason is `Recovering` only if the replica is waiting to join and has an empty log. The
+/// replies arrive at `PreVoteGate`, which evaluates them.
 pub(crate) async fn ask_whether_empty(
     later: Vec<ServerId>,
     server: ReplicaHandle,
@@ -197,6 +214,7 @@ pub(crate) async fn ask_whether_empty(
     while let Some(observation) = server.observe().await
         && observation.raft.recovering
     {
+        // Ask as a candidate with an empty log would.
         let term = observation.raft.term.next();
         let last_log = Position::default();
         if observation.raft.leader.is_none() {
@@ -230,7 +248,8 @@ pub(crate) struct PreVoteGate {
 }
 
 impl PreVoteGate {
-    /// Returns a function that passes incoming deliveries through a gate, and on to `server`.
+    /// Returns a function that takes each delivery from the network, and passes it through a gate
+    /// on to `server`. Only vote requests and their replies are examined.
     pub(crate) fn guard(
         server: ReplicaHandle,
         directory: &DataDir,
@@ -282,7 +301,7 @@ impl PreVoteGate {
                 return granted.into_values().map(|(_, delivery)| delivery).collect();
             }
             // A later replica's reply only shows whether its log is empty. Do not pass it to the
-            // Raft core, which did not send the request.
+            // Raft core, because the request came from `ask_whether_empty`.
             Message::RequestVoteReply(reply) if !self.others.is_empty() => {
                 if let Some(empty_at) = self.later.get_mut(from) {
                     let has_empty_log = reply.vote == Err(VoteRefusal::Recovering);

@@ -74,6 +74,7 @@ impl Standalone {
     ) -> Result<bool, ServerError> {
         let id = directory.identity().server;
         let state = directory.storage().load().persistent;
+        // The members are in the last configuration entry of the log, or else in the snapshot.
         let latest = state.log.iter().rev().find_map(|entry| entry.configuration.as_deref());
         let members = latest.unwrap_or(&state.snapshot.configuration).members();
         if !members.iter().eq([&id]) {

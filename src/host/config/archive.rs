@@ -117,10 +117,12 @@ pub impl ArchiveSettings {
         let source =
             CredentialSource { environment: environment.clone(), location, file, from_variables };
         let (credentials, mut last_version) = source.read()?;
+        // `environment.buckets` creates a client for the object store.
         let client = (environment.buckets)(&source.location, &credentials)
             .map_err(|error| unusable(error.to_string()))?;
 
-        // After a failed request, create a new client if the credentials have changed.
+        // `Retrying` calls this function after a failed request. It returns a new client if the
+        // credentials have changed, and `None` to keep the old client.
         let reopen = move || {
             // If the file cannot be read, perhaps because it is half written, keep the old client.
             // The next failed request reads the file again.
@@ -227,9 +229,10 @@ pub(super) fn months_warnings(layers: &Layers) -> Vec<String> {
         let (text, _) = layers.0.get(key)?;
         let time = time?;
 
-        // Some programs also take a lowercase `m` for months. Hardly anybody wants 24 minutes or
-        // less for these settings, so `6m` may well be meant as months. For such a short time,
-        // convert the text to uppercase, which makes `m` count as ambiguous too.
+        // The test below finds only an uppercase `M`, but some programs also take a lowercase `m`
+        // for months. Hardly anybody wants 24 minutes or less for these settings, so `6m` may well
+        // be meant as months, whereas `30m` is probably not. So if the time is that short, convert
+        // the text to uppercase, and the test finds `m` too.
         let spelled =
             if time <= Duration::from_secs(24 * 60) { text.to_uppercase() } else { text.clone() };
         let is_ambiguous = |word| word == "M" || months_or_minutes(word).is_some();

@@ -74,6 +74,8 @@ impl Layers {
 
         // Fill in the values that depend on other settings or on the data directory.
         if let Some(file) = file {
+            // With the setting `portable`, paths are relative to the configuration file. systemd
+            // sets `STATE_DIRECTORY`, which can provide the default for `data`.
             layers.resolve_beside(file, variables("STATE_DIRECTORY").as_deref());
         }
         layers.add_pod_defaults();
@@ -82,6 +84,7 @@ impl Layers {
         }
         layers.add_standalone_defaults();
         layers.add_default_addresses();
+        // A certificate turns on `https`, unless the user has set `https` explicitly.
         if layers.0.contains_key("https-cert") && layers.given("https").is_none() {
             layers.0.insert("https", ("true".to_owned(), "from `https-cert`".to_owned()));
         }
@@ -342,9 +345,10 @@ fn choose_value(
         return Some((value.clone(), format!("--{}", key.name)));
     }
 
-    // As an exception, `archive = "off"` in the file overrides the environment variable.
-    // `jangada cluster env` sets `JANGADA_ARCHIVE` for commands that read the archive, and a copy
-    // of a server that is started in such a shell must not write to that archive.
+    // As an exception, `archive = "off"` in the file overrides the environment variable. The reason
+    // is that `jangada cluster env` sets `JANGADA_ARCHIVE` in an operator's shell, for commands
+    // that read the archive. If the operator starts a copy of a server in that shell, the copy must
+    // not write to the archive of the original.
     let is_archive = key.name == "archive";
     if is_archive && in_file.as_ref().is_some_and(|(value, _)| is_word(value, "off")) {
         return in_file;

@@ -16,6 +16,7 @@ impl Layers {
     /// `data` its default. `state_directories` is systemd's `STATE_DIRECTORY`: the directories that
     /// the server may write to, separated by colons.
     pub(crate) fn resolve_beside(&mut self, file: &Path, state_directories: Option<&str>) {
+        // A configuration that comes from a pipe or a device has no directory to resolve against.
         if !self.required("portable", boolean).unwrap_or(false) || is_stream(file) {
             return;
         }

@@ -43,13 +43,16 @@ impl Scope<'_> {
         name_of: impl FnOnce(Uuid) -> Option<&'a FileName>,
     ) -> Result<(), Refusal> {
         if let Some(name) = reference.strip_prefix('/') {
-            // The reference is exact already. If it has the form `//...`, it matches no file,
-            // because no file name begins with `/`. Let such a reference pass: a client uses it to
-            // record in the log that a request was rejected (see `protocol/declined.rs`).
+            // The reference is exact already, so only its name needs checking.
+            //
+            // A reference of the form `//...` passes unchecked. It matches no file, because no file
+            // name begins with `/`. A client sends a command with such a reference to record in the
+            // log that a request was rejected (see `protocol/declined.rs`).
             return if name.starts_with('/') { Ok(()) } else { self.require(name) };
         }
 
-        // An existing name in the scope takes precedence over a uuid with the same text.
+        // Text that parses as a uuid is also a valid file name. If a file in the scope has that
+        // name, treat the reference as the name, and not as a uuid.
         let could_be_name = self.covers(reference);
         let mut uuid = Uuid::try_parse(reference).ok();
         if uuid.is_some() && could_be_name && exists(reference) {
@@ -59,11 +62,12 @@ impl Scope<'_> {
         match uuid.and_then(name_of) {
             // The reference is the uuid of a file in the scope.
             Some(name) if self.covers(name.as_str()) => *reference = name.to_string(),
-            // The reference is any other uuid, and cannot be a name in the scope.
+            // The reference is the uuid of no file, or of a file outside the scope, and cannot be a
+            // name in the scope either. Both cases get the same refusal, which reveals nothing.
             _ if uuid.is_some() && !could_be_name => {
                 return Err(Refusal::NoSuchFile { file: truncated_name(reference) });
             }
-            // The reference is a name.
+            // Treat everything else as a name, which must be in the scope.
             _ => self.require(reference)?,
         }
         reference.insert(0, '/');
@@ -109,8 +113,9 @@ impl Files {
         let exact = |file| self.make_exact(scope, file);
         match command {
             Command::Stage { onto, .. } => {
-                // `onto` is the file to which the upload will be appended. Ignore it if it is
-                // outside the scope.
+                // `Stage` adds a chunk to an upload that a later command will use. `onto` is the
+                // file to which the upload will be appended. Ignore that file if it is outside the
+                // scope.
                 *onto = onto.filter(|uuid| self.is_in(scope, *uuid));
                 Ok(())
             }
@@ -206,6 +211,8 @@ impl FileStore {
             | Query::ReadAt { file, index, .. }
             | Query::AttributesAt { file, index }
             | Query::LayoutAt { file, index } => {
+                // These queries ask about the past, so resolve the reference among the files as
+                // they were at the log index `index`.
                 let versions = self.versions();
                 let exists = |name: &str| versions.named(name, *index).is_some();
                 scope.make_exact(file, exists, |uuid| versions.name_at(uuid, *index))
@@ -216,6 +223,8 @@ impl FileStore {
             Query::ReadRevision { uuid, revision, .. } => {
                 let is_inside = match self.versions().at_revision(*uuid, *revision) {
                     Ok(version) => scope.covers(version.name.as_str()),
+                    // The revision is unknown, so the query will fail. Its refusal names the
+                    // current file, so let the query run only if that file is in the scope.
                     Err(_) => self.files.is_in(scope, *uuid),
                 };
                 gone_unless(is_inside, *uuid)
@@ -229,6 +238,7 @@ impl FileStore {
                 }
                 Ok(())
             }
+            // It is enough if a part of the folder is in the scope. Only that part is counted.
             Query::FolderSize { prefix, .. } => scope.require_part_of(prefix),
             Query::Turn { name, .. } => scope.require(name),
             Query::Parts { upload, .. } | Query::VerifyParts { upload, .. } => {
@@ -279,7 +289,9 @@ impl FileStore {
             return true;
         }
 
-        // Look for the change in the history. The file size that `view` takes does not matter here.
+        // Look for the change in the history. `view` returns the change as this client would see
+        // it, or `None` if it is hidden. The second argument of `view` is a file size to put in the
+        // result, so any value will do here.
         let mut changes = self.history.records().iter().map(|record| &record.change);
         changes.any(|change| {
             change.uuid == uuid && change.index == index && scope.view(change, 0).is_some()
