@@ -1,5 +1,5 @@
 //! A server must not log a danger that `jangada doctor` does not report. So each warning and error
-//! has a comment on the line before it: `Finding:` with the codes under which `doctor` reports the
+//! has a comment directly before it: `Finding:` with the codes under which `doctor` reports the
 //! problem, or `No finding:` with the reason why it does not.
 
 use std::fs;
@@ -44,19 +44,21 @@ fn unexplained(path: &Path, codes: &[&str], count: &mut usize) -> Vec<String> {
     let text = fs::read_to_string(path).expect("the sources can be read");
     let lines = Vec::from_iter(text.lines().map(str::trim));
     let mut faults = Vec::new();
-    for (number, pair) in (2..).zip(lines.windows(2)) {
-        let mut words = pair[1].split(|it: char| !it.is_alphanumeric() && !"_!".contains(it));
+    for (index, line) in lines.iter().enumerate() {
+        let mut words = line.split(|it: char| !it.is_alphanumeric() && !"_!".contains(it));
         if !words.any(|word| ["warn!", "error!", "log!"].contains(&word)) {
             continue;
         }
 
+        // A reason may take several lines, so search the whole comment above this line.
         *count += 1;
-        let is_explained = match pair[0].strip_prefix("// Finding: ") {
+        let mut comment = lines[..index].iter().rev().take_while(|above| above.starts_with("//"));
+        let is_explained = comment.any(|above| match above.strip_prefix("// Finding: ") {
             Some(list) => list.split(", ").all(|code| codes.contains(&code)),
-            None => pair[0].starts_with("// No finding: "),
-        };
+            None => above.starts_with("// No finding: "),
+        });
         if !is_explained {
-            faults.push(format!("{}:{number}", path.display()));
+            faults.push(format!("{}:{}", path.display(), index + 1));
         }
     }
     faults
