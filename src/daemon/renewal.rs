@@ -9,7 +9,8 @@
 //! 2. `switch` replaces the old CA's key with the key in `next`, and reissues all certificates.
 //! 3. `finish` leaves only the new CA in every `ca.pem`, and removes `next`.
 //!
-//! So the content of `next` always shows which step is due.
+//! So `next` always shows which step is due: `begin` if it does not exist, `switch` while it has a
+//! key, and `finish` once the key is gone.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -63,8 +64,8 @@ impl Holdings {
         })?;
         let authority = Authority::open(&home).map_err(|it| it.to_string())?;
 
-        // In the directory of a cluster, the servers and the client have their own directories
-        // beside `authority`.
+        // In the directory of a cluster, the CA is in `authority`. Beside it, each server has a
+        // directory that is named after its number, and the client has the directory `client`.
         let mut folders = Vec::new();
         // Resolve the path if necessary, because it may be `.` or a symbolic link.
         let resolved = if home.ends_with("authority") {
@@ -85,6 +86,7 @@ impl Holdings {
         folders.push(home.clone());
 
         // Collect the certificates in all of these directories, with their roles and hosts.
+        // `hosts_in` returns `None` for a certificate that was issued for another role or cluster.
         let mut certificates = Vec::new();
         for folder in &folders {
             for entry in fs::read_dir(folder).map_err(at(folder))? {
@@ -159,7 +161,8 @@ impl Holdings {
     }
 
     /// Runs the second step of a rotation: reissues all certificates from the new CA, with new
-    /// keys. Fails unless all `servers` trust the new CA.
+    /// keys. `servers` returns what the running servers have loaded, and the step fails unless all
+    /// of them trust the new CA.
     pub fn switch(
         &mut self,
         validity: Validity,
@@ -200,8 +203,9 @@ impl Holdings {
 
     /// Returns the host to which the operator must copy the file at `path`.
     pub fn host_of(&self, path: &Path) -> Option<&String> {
-        // A server's own directory belongs to one host. The CA's directory has files for many
-        // hosts, so there the file name must match, too.
+        // Take the host from the certificate that the file belongs with. In a server's own
+        // directory, that is any certificate there. The CA's directory has files for many hosts, so
+        // there the name must match too: `server1.key` belongs with `server1.pem`.
         let mut in_same_dir =
             self.certificates.iter().filter(|it| it.path.parent() == path.parent());
         let is_outside_home = !path.starts_with(&self.home);
@@ -222,7 +226,8 @@ impl Holdings {
         }
     }
 
-    /// Reissues all certificates. Nothing is written until all of them have been signed.
+    /// Reissues all certificates, with new private keys if `has_new_keys` is set. Nothing is
+    /// written until all of them have been signed.
     fn certify(&self, validity: Validity, has_new_keys: bool) -> Written {
         let mut files = Vec::new();
         for Certificate { path, role, hosts } in &self.certificates {

@@ -5,7 +5,10 @@
 //! accept revoked tokens, and refuse newer ones such as its operator's. So it also keeps a copy of
 //! the tokens in its data directory.
 //!
-//! The server's tokens are *current* if it is known to have missed no revocation.
+//! The server's tokens are *current* if it is known to have missed no revocation. They become
+//! current when the server gets them from the leader, and stay current for as long as the server is
+//! ready. While they are not current, the HTTP API confirms the tokens of some requests with the
+//! leader.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
@@ -55,7 +58,9 @@ struct PendingWrite {
 #[derive(Default, Serialize, Deserialize)]
 struct Saved {
     format: u32,
+    /// The log index at which the tokens were read.
     index: u64,
+    /// The file store's checksum of the tokens, which changes whenever a token does.
     checksum: u64,
     tokens: Vec<BearerToken>,
 }
@@ -101,6 +106,8 @@ impl ReplicatedTokens {
 
     /// Polls the replicated tokens, and applies and saves every change. Runs until it is dropped.
     pub(crate) async fn follow(&self, admin: &dyn Admin, server: ReplicaHandle) {
+        // No client retries a refusal, because the next poll follows soon anyway. `leader_client`
+        // reads through the leader, and `local_client` reads this server's own state.
         let leader_client = server.client().with_retry_timeout(Duration::ZERO);
         let (mut latest_index, mut known_checksum) = self.at_start;
         let stale_client = leader_client.with(Consistency::Stale);
@@ -112,9 +119,10 @@ impl ReplicatedTokens {
 
             // A server that is not ready may miss revocations, so its tokens stop being current.
             //
-            // The exception is a feature level that is too old to record the authors of changes,
-            // because such a level cannot revoke tokens either. There, the tokens stay current once
-            // the server has been ready. (Before that, it may not know the cluster's level.)
+            // The exception is a cluster whose feature level is too old to revoke tokens. Such a
+            // level does not record the authors of changes either, so `keeps_authors` is false.
+            // There, the tokens stay current once the server has been ready. (Before that, the
+            // server may not know the cluster's level.)
             let is_current = if admin.keeps_authors() {
                 is_ready && was_current
             } else {
@@ -134,7 +142,9 @@ impl ReplicatedTokens {
                 connected_server(admin, poll_number).map(|id| stale_client.at(id))
             };
 
-            // Accept only newer tokens, because the server that responds may lag behind.
+            // Accept only newer tokens, because the server that responds may lag behind. If the
+            // checksum is still `known_checksum`, nothing has changed, and the answer has no
+            // tokens.
             if let Some(client) = client
                 && let Ok(ClientResponse { index, answer: Answer::Tokens { tokens, checksum } }) =
                     client.query(Query::Tokens { known: Some(known_checksum) }).await
@@ -147,6 +157,7 @@ impl ReplicatedTokens {
                     known_checksum = checksum;
                 }
                 latest_index = latest_index.max(index.0);
+                // A ready server has either just asked the leader, or had current tokens already.
                 self.tokens.set_current(is_ready);
             }
 

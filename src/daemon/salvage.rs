@@ -1,5 +1,12 @@
 //! When a majority of the disks is lost, an operator can create a new cluster from the data of one
 //! server. This module does that for `jangada salvage`, and reports which files that disk has lost.
+//!
+//! The surviving disk may be damaged too. It holds a snapshot, which consists of *chunks*, and the
+//! log entries after that snapshot. A `Tolerance` says which losses a salvage accepts:
+//!
+//! - With `Tolerance::Chunks`, only ordinary chunks of the snapshot may be lost.
+//! - With `Tolerance::Structure`, log records may be lost too, and so may *lists*, the chunks that
+//!   refer to other chunks.
 
 use std::path::Path;
 
@@ -31,8 +38,8 @@ pub struct Salvaged {
 /// Creates the data directory `data` for a new cluster, from everything in the directory `old`; see
 /// [`DataDir::salvage`].
 ///
-/// Returns three values: where the salvaged log ends, the number of files that are lost together
-/// with their names, and the names of the files whose content is partly lost.
+/// Returns three values: where the salvaged log ends, how many files are lost entirely, and the
+/// names of the files whose content is partly lost.
 ///
 /// # Errors
 /// Fails for the same reasons as [`DataDir::salvage`], or if the old disk has lost something else
@@ -80,8 +87,11 @@ fn copy(
     tolerance: Tolerance,
 ) -> Result<Salvaged, BootstrapError> {
     let mut corruption = Corruption::default();
+    // `machine` names the directory's state machine, and `FILES.admits(machine)` is true if that
+    // can be the file store.
     let machine = old.machine()?;
     let server = old.identify(ExpectedIdentity::default())?.server;
+    // If the old disk has lost something, `salvage` calls the closure to repair the new storage.
     let (salvage, former_cluster) = old.salvage(data, cluster, tolerance, |storage, lost| {
         // Only the file store can recover from a snapshot with missing chunks.
         if let Some(chunk) = lost.chunks.first()
@@ -108,6 +118,7 @@ fn copy(
     // If log entries were lost, the data is only known to be complete up to the snapshot.
     let complete_through =
         if corruption.lost_entries > 0 { salvage.snapshot } else { salvage.last };
+    // The charter is the old directory's record of how its cluster was bootstrapped.
     let bootstrap_id = bootstrap_id_in(server, former_cluster.charter.as_deref());
 
     let mut written = Ok(());
@@ -164,6 +175,8 @@ pub fn inspect_corruption(
     let tolerance = tolerance_of(data);
     let (storage, lost) = data.find_losses(inspection.identity, tolerance)?;
     match lost.chunks.first() {
+        // Only a custom state machine has this tolerance. It cannot recover from a lost chunk, so
+        // its salvage would fail in `copy`.
         Some(chunk) if tolerance == Tolerance::Chunks => Err(storage.chunk_error(*chunk)),
         _ if lost.is_empty() => Ok(Corruption::default()),
         _ => find_corruption(&storage, &lost),
@@ -183,7 +196,8 @@ pub fn earlier_corruption(data: &DataPath, inspection: &Inspection) -> Option<Co
     find_corruption(&storage, &lost).ok().filter(|corruption| !corruption.files.is_empty())
 }
 
-/// Returns the lines for the losses without names: a count for each kind, followed by its remedy.
+/// Returns the report's lines for the losses that can only be counted, not listed by name. Each
+/// kind of loss gets a line with its count, and a line with its remedy.
 fn nameless_loss_report(corruption: &Corruption) -> Vec<String> {
     let nameless_files =
         corruption.missing_files.saturating_sub(corruption.missing_names.len() as u64);

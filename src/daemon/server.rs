@@ -91,6 +91,7 @@ pub impl Server {
     ) -> Result<Server, ServerError> {
         let (started_sender, started) = channel();
         let on_start = move |control| drop(started_sender.send(control));
+        // The last argument maps the server's result to the thread's, and `identity` passes it on.
         let (stop, thread) = spawn(
             Environment::system(),
             config.into_host(),

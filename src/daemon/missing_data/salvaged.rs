@@ -5,9 +5,11 @@
 //! key, or of public access to a bucket.
 //!
 //! So the salvage leaves a `SalvageRecord` in the new data directory, and `MissingData` compares
-//! that record with the archive when the server starts. If the archive has a later restore point of
-//! the old cluster, the server repeats the revocations in that restore point, and tells the
-//! operator that it exists.
+//! that record with the archive when the server starts. The archive holds *restore points*, which
+//! are full snapshots of a cluster. If the old cluster has a restore point that is later than the
+//! salvaged data, the server repeats the revocations in it, and tells the operator that it exists.
+//!
+//! If the archive cannot be read at the start, the server serves files anyway, and compares later.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -137,11 +139,15 @@ impl SalvageRecord {
         for bucket in configured_buckets(client).await? {
             let name = &bucket.name;
             let is_widened_since_salvage = match &self.public_buckets {
+                // There is normally no record only before the server serves files, when nobody can
+                // have granted access yet.
                 None => false,
+                // A bucket that is missing from the record was private at the start.
                 Some(public_at_start) => public_at_start
                     .get(name)
                     .is_none_or(|old_settings| bucket.settings.grants_more_than(old_settings)),
             };
+            // A bucket without settings in the restore point gets the default, which is private.
             let limit = later.buckets.get(name).cloned().unwrap_or_default();
             if bucket.settings.grants_more_than(&limit) && !is_widened_since_salvage {
                 // Finding: archive_is_newer
@@ -160,6 +166,7 @@ async fn revoke_tokens(
     tokens: &Tokens,
     client: &Client,
 ) -> Result<(), String> {
+    // Read the replicated tokens. Without a `known` checksum, the answer lists all of them.
     let found = client.query(Query::Tokens { known: None }).await.map_err(|it| it.to_string())?;
     let Answer::Tokens { tokens: replicated, .. } = found.answer else { return Ok(()) };
 
@@ -169,6 +176,7 @@ async fn revoke_tokens(
     accepted.retain(|token| replicated.iter().all(|other| other.hash != token.hash));
     accepted.extend(replicated.into_iter().filter(|token| !token.is_revoked));
 
+    // `repeat` takes one list of tokens for each earlier cluster, and here there is only one.
     let archived_token_lists = std::slice::from_ref(&later.credentials.tokens);
     revocations::repeat(archived_token_lists, &accepted, tokens, client).await
 }

@@ -1,9 +1,12 @@
 //! Creates the buckets of the setting `buckets` when the server starts. It never deletes one.
 //!
-//! A bucket in the setting can have the suffix `:public` or `:private`:
+//! The setting can also control public access, with the suffix `:public` or `:private` after a
+//! bucket's name. Administrators change the same access with commands such as `jangada bucket set`,
+//! so these rules decide between the two:
 //!
 //! - `:public` makes the bucket public, and records in the bucket's own settings that it was
-//!   *declared public*. If a command has removed the bucket's public access, `:public` is ignored.
+//!   *declared public*. But if a command has removed the bucket's public access, `:public` is
+//!   ignored, so that a restart does not expose the bucket again.
 //! - Without a suffix, a bucket that was declared public earlier becomes private again. A bucket
 //!   that was made public in another way stays public.
 //! - `:private` makes the bucket private, no matter how it was made public.
@@ -22,7 +25,8 @@ use crate::queries::{revocations, unless_refused};
 
 /// The time until the next attempt after the store has refused a bucket.
 const RETRY: Duration = Duration::from_secs(5);
-/// How often a waiting request polls the progress. Requests wait only while the server starts.
+/// How often an S3 request checks whether the first attempt to create the buckets has ended.
+/// Requests wait for that only while the server starts.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The time until the next attempt after the cluster has not responded.
 const RETRY_WITHOUT_RESPONSE: Duration = Duration::from_millis(50);
@@ -113,6 +117,8 @@ impl DeclaredBuckets {
 
 /// Creates one bucket if necessary, and makes it public or private as declared.
 async fn create(client: &Client, declared: &DeclaredBucket) -> Result<(), ClientError> {
+    // `is_public` is `Some(true)` for `:public`, `Some(false)` for `:private`, and otherwise
+    // `None`.
     let DeclaredBucket { name, is_public } = declared;
 
     // Create the bucket's own record, the file `NAME/`. Without that record, a bucket disappears
@@ -153,6 +159,8 @@ async fn make_public(
     settings: &BucketSettings,
 ) -> Result<(), ClientError> {
     let was_declared_public = settings.was_declared_public();
+    // Nothing is left to do if the whole bucket is public already. The empty key is readable only
+    // if every key is.
     if was_declared_public && settings.lets_everybody_read("") {
         return Ok(());
     }
@@ -160,7 +168,9 @@ async fn make_public(
     // Public access was removed by a command in any of these cases:
     // - The bucket was declared public earlier, but is no longer readable as a whole.
     // - The bucket's settings say that a command has made it private.
-    // - The cluster has recorded a revocation, for a deleted bucket or for an earlier cluster.
+    // - The cluster's list of revocations names the bucket. That list covers what the bucket's
+    //   settings cannot show: access that was removed before the bucket was deleted, or in an
+    //   earlier cluster.
     let revocations = revocations(client).await?;
     let is_revoked =
         revocations.buckets.iter().chain(&revocations.limited_buckets).any(|it| it == name);

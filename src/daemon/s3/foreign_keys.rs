@@ -20,6 +20,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// dropped. `port` is `None` if the server has no S3 port, and the task then does nothing.
 pub(crate) async fn report(port: Option<&S3Port>, handle: ReplicaHandle) {
     let Some(port) = port else { return std::future::pending().await };
+    // Read the keys from this server's own state, without involving the leader.
     let client = handle.client().with(Consistency::Stale).waiting_at(handle.id());
     let mut last_message = None;
     loop {

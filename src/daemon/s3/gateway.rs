@@ -1,5 +1,8 @@
 //! Passes requests from actix-web to `jangada-s3`, which does no network I/O, and passes its
 //! responses back. Bodies are streamed in both directions.
+//!
+//! Each HTTP worker thread has its own `Gateway`, with its own S3 `Service`. The service calls back
+//! through `PortHost` for whatever it needs from the server.
 
 use std::io;
 use std::pin::Pin;
@@ -97,8 +100,9 @@ impl S3Port {
         Rc::new(Gateway { store, port: self, service: Rc::new(service) })
     }
 
-    /// Returns a presigned URL. Returns `None` unless the endpoint is an HTTP or HTTPS URL without
-    /// a path.
+    /// Returns a presigned URL for downloading the file that `link` names. Returns `None` if the
+    /// link's endpoint is not an HTTP or HTTPS URL without a path, or if this server does not have
+    /// the secret of `key`.
     pub(crate) fn sign_link(
         &self,
         link: &LinkRequest,
@@ -188,13 +192,14 @@ impl Gateway {
     /// log may be the only place where the operator can find the reason.
     fn log_refusal(&self, http_request: &HttpRequest, operation: &str, refusal: Refusal) {
         let Refusal { code, reason, request, access_key } = refusal;
-        // A refusal only names an access key if the request's signature was valid.
+        // Signed and unsigned requests have separate limits, so that strangers cannot crowd out the
+        // refusals of real users. A refusal names an access key only if the signature was valid.
         let [unsigned_limiter, signed_limiter] = &self.port.refusal_logs;
         let limiter = if access_key.is_some() { signed_limiter } else { unsigned_limiter };
         let access_key = access_key.unwrap_or_default();
 
         // Log equal refusals once a minute, so that a client that is refused for each of its files
-        // does not flood the log.
+        // does not flood the log. `left_out` counts the lines that were suppressed before this one.
         let kind = format!("{access_key} {operation} {code} {reason}");
         let Some(left_out) = lock(limiter).allow_new(kind) else { return };
         let client =
@@ -253,6 +258,7 @@ impl Gateway {
         };
         response.set_body(match body {
             jangada_s3::internal::Body::None => body::None::new().boxed(),
+            // The response to `HEAD` announces the size of a body that it does not send.
             jangada_s3::internal::Body::Omitted(size) => HeadBody(BodySize::Sized(size)).boxed(),
             jangada_s3::internal::Body::Full(bytes) => {
                 sent.inc_by(bytes.len() as u64);
@@ -289,6 +295,7 @@ impl Host for PortHost {
         direction: Direction,
         bytes: usize,
     ) -> Pin<Box<dyn Future<Output = Option<Reservation>> + '_>> {
+        // Each access key has its own share of the memory, and `owner` says whose share to charge.
         let owner = Owner::access_key(access_key);
         Box::pin(async move {
             let shared = &self.store.shared;

@@ -70,8 +70,9 @@ impl S3Port {
         Ok(Self {
             url: format!("{}://{}", if tls.is_some() { "https" } else { "http" }, settings.address),
             anonymous: (Default::default(), settings.anonymous_rate),
-            // All responses together may take three quarters of `body_memory`. Anonymous
-            // responses get half of `body_memory`, which leaves a quarter for signed requests.
+            // Anonymous reads must leave memory for the responses to signed requests. With a
+            // `body_memory` of 256 MiB, all responses together may take three quarters, 192 MiB.
+            // Anonymous ones may take 128 MiB of that, which leaves at least 64 MiB.
             public_memory: Arc::new(Semaphore::new((body_memory / 2).min(Semaphore::MAX_PERMITS))),
             secret: read(&settings.secret)?,
             previous_secret: settings.previous_secret.as_deref().map(read).transpose()?,
@@ -90,7 +91,7 @@ impl S3Port {
         [&self.secret].into_iter().chain(&self.previous_secret)
     }
 
-    /// Returns the access keys that are in the settings. The label of each key is its ID.
+    /// Returns the chosen keys, in the order of `users`. The label of each key is its ID.
     pub(crate) fn chosen_keys(&self) -> impl Iterator<Item = AccessKey> {
         self.users.iter().map(|user| {
             let mut key = self.secret.new_key(&user.key.name);
@@ -115,7 +116,8 @@ impl S3Port {
     }
 
     /// Describes `lines` by their number and a short hash, which does not depend on their order.
-    /// The function that derives the secret of an access key serves as a keyed hash.
+    /// The hash comes from `of_key`, which normally derives the secret of an access key from its
+    /// ID. Here it serves as a hash function that is keyed with `s3-secret`.
     fn fingerprint(&self, mut lines: Vec<String>) -> String {
         lines.sort();
         match lines.len() {
@@ -156,6 +158,7 @@ impl S3Port {
         }
 
         let Some(tls) = &self.tls else { return warnings };
+        // Test for a wildcard certificate with an arbitrary bucket name under each domain.
         let uncovered = self.domains.iter().filter(|it| !tls.is_valid_for(&format!("bucket.{it}")));
         warnings.extend(uncovered.map(|domain| {
             format!(

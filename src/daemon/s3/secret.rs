@@ -1,8 +1,9 @@
 //! Every server derives the secrets of access keys from one file, which the setting `s3-secret`
 //! names.
 //!
-//! The Raft log has only the id of a key, its rights, and a hash by which a server can tell whether
-//! it has the secret that the key was created with.
+//! The Raft log therefore holds no secrets. For each access key, it has only the ID, the rights,
+//! and a *check*: a hash of the `s3-secret` that the key was created with. By comparing checks, a
+//! server can tell whether it has the same `s3-secret`.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -83,7 +84,7 @@ impl Secret {
         ))
     }
 
-    /// Returns a warning if the file is world-readable.
+    /// Returns a warning if the file is world-readable. A pipe or a device gets no warning.
     pub(super) fn permission_warning(&self) -> Option<String> {
         let mode = self.files.status(&expand_home(&self.path))?.mode;
         let is_world_readable = mode & 0o004 != 0;

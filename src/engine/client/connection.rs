@@ -168,9 +168,12 @@ impl ClientTransport for RemoteTransport {
     }
 
     fn mismatch(&self, server: ServerId, wanted: Option<MachineName>) -> Option<NotDone> {
+        // Check whether this process has recently refused the server for its bootstrap ID.
         if self.peers.bootstrap().has_refused(server) {
             return Some(NotDone::OtherCluster { server });
         }
+        // Compare the state machines. There is no mismatch if neither the client nor the connection
+        // is for a particular one, or if the server's is not known yet.
         let machines = self.peers.machines();
         let wanted = wanted.or_else(|| machines.own())?;
         NotDone::of_machine(server, machines.of(server)?, wanted)

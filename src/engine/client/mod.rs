@@ -252,8 +252,8 @@ pub enum NotDone {
 }
 
 impl NotDone {
-    /// Returns `OtherMachine` if a server that `runs` this state machine cannot serve a client of
-    /// `wanted`.
+    /// Returns `OtherMachine` if `server`, whose state machine is `runs`, cannot serve a client of
+    /// the state machine `wanted`.
     pub(crate) fn of_machine(
         server: ServerId,
         runs: Option<MachineName>,
@@ -357,6 +357,7 @@ impl Requester {
                     self.target.set(Some(target));
                     break Ok(answered);
                 }
+                // Every server would refuse this request, so a retry is pointless.
                 Err(CallError::Refused(refusal @ Refusal::TooLarge)) => {
                     break Err(NotDone::Refused { server: target, refusal });
                 }
@@ -368,6 +369,8 @@ impl Requester {
                     errors.record_refusal(target, refusal)
                 }
                 Err(CallError::Unreachable) => {
+                    // If the server in this process has been removed from the cluster, the members
+                    // refuse its calls and only seem unreachable. Report the real reason.
                     if began.elapsed() >= retry_timeout.min(NON_MEMBER_TIMEOUT)
                         && let Some(own_server) = self.transport.non_member()
                     {
@@ -458,6 +461,9 @@ impl Requester {
         }
 
         // Wait for the answer, until a time limit expires or another server becomes the leader.
+        // There are two limits: `timeout` for the whole request, and `attempt_timeout` for this
+        // server. An at-most-once request cannot move on from a silent server, so it gives that
+        // server all the time.
         let length = if attempts.at_most_once { timeout.length } else { attempts.per_server };
         let mut attempt_timeout = Timeout { from: Instant::now(), length };
         loop {
@@ -474,7 +480,8 @@ impl Requester {
                 }
             }
 
-            // Progress of the upload renews both time limits. The attempt also continues while the
+            // A time limit has expired, but may be renewed. For a chunk, both limits restart at the
+            // confirmation of an earlier chunk. The attempt also continues while the
             // target leads or its link is busy, because a retry would only queue behind this
             // attempt.
             let upload_advanced_at = permit.and_then(Permit::advanced_at);
@@ -508,6 +515,7 @@ impl Requester {
     /// first. The timeout restarts whenever another chunk is confirmed.
     async fn admit(&self, bytes: usize, timeout: &mut Timeout) -> Option<Permit<'_>> {
         let mut admitted = std::pin::pin!(self.window().admit(bytes));
+        // Only a confirmation after this one shows that the window is moving.
         let confirmed_before = self.window().confirmed_at();
         loop {
             let permit = timeout_at(timeout.end(), admitted.as_mut()).await.ok();

@@ -67,6 +67,8 @@ impl Requester {
                 biased;
                 answer = &mut answer => {
                     let answer = answer.unwrap_or(Err(CallError::Unknown));
+                    // The call has ended without an answer while the query was running. The query
+                    // may have crashed the server, so leave no time for a retry.
                     if is_running && matches!(answer, Err(CallError::Unknown)) {
                         timeout.length = Duration::ZERO;
                     }
@@ -81,6 +83,7 @@ impl Requester {
                 }
             };
 
+            // Send a probe next, unless this iteration has just completed one.
             is_probe_due = progress.is_none();
             if timeout.has_expired() {
                 return Err(CallError::Unknown);

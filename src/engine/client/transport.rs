@@ -1,5 +1,5 @@
 //! A client reaches the servers through the trait in this module. It is implemented by the network
-//! of a sandbox, by a replica for the clients in its process, and by a connection over TCP.
+//! of a sandbox, by a server for the clients in its process, and by a connection over TCP.
 //!
 //! A client *runs beside* a server if both are in the same process. Such a client can use what the
 //! server knows, such as the leader. The default methods describe a client without that knowledge.
@@ -33,12 +33,14 @@ pub(crate) trait ClientTransport {
     }
 
     /// Returns an error if the server is known to have another bootstrap ID, or to run the wrong
-    /// state machine. The right one is `wanted`, or else the transport's own.
+    /// state machine. The right state machine is `wanted`. If that is `None`, it is the one for
+    /// which the transport was created.
     fn mismatch(&self, _server: ServerId, _wanted: Option<MachineName>) -> Option<NotDone> {
         None
     }
 
-    /// Returns the upload window that all clients of this transport share, if there is one.
+    /// Returns the upload window that all clients of this transport share, if there is one. The
+    /// window limits how many bytes of their uploads are in flight.
     fn upload_window(&self) -> Option<&UploadWindow> {
         None
     }

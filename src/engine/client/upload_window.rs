@@ -10,9 +10,18 @@
 //! is the bottleneck.
 //!
 //! An upload asks `sizes` how large its next chunk should be, and gets a `Permit` for the chunk
-//! from `admit`. When the cluster has the chunk, `Permit::confirm` adjusts the window. The *base
-//! time* is the shortest response time of any chunk, and whatever a chunk takes beyond it is its
-//! *queueing delay*.
+//! from `admit`. When the cluster has the chunk, `Permit::confirm` adjusts the window.
+//!
+//! The adjustment uses these measurements:
+//!
+//! - The *base time* is the shortest response time of any chunk.
+//! - The *queueing delay* of a chunk is whatever it takes beyond the base time.
+//! - The *round trip* is the shortest response time of a request that is not a chunk. It shows the
+//!   link's latency, without the time for transferring a chunk.
+//!
+//! With a base time of 50 ms, for example, a queueing delay of 200 ms is acceptable, and so a
+//! response time of 250 ms. If chunks take 500 ms, the window halves. If they take 125 ms, it
+//! doubles.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -40,16 +49,20 @@ const MIN_BYTES: usize = 2 * MIN_CHUNK_BYTES;
 const BASE_QUEUEING: Duration = Duration::from_millis(150);
 /// The upper limit of the acceptable queueing delay.
 const MAX_QUEUEING: Duration = Duration::from_millis(500);
-/// The upper limit of the acceptable queueing delay on a narrow link, which is recognized by a
-/// short round trip and a window below one full chunk. On such a link, a long base time is due to
-/// the chunk's size rather than to latency, and a long queue would hold up the renewals of locks.
+/// The upper limit of the acceptable queueing delay on a narrow link. A link counts as narrow if
+/// its round trip is less than half of this time, and yet its window is smaller than `CHUNK_BYTES`.
+///
+/// On such a link, a long base time is due to the chunk's size rather than to latency, so it does
+/// not justify a long queue. That queue would hold up the renewals of locks.
 const NARROW_QUEUEING: Duration = Duration::from_millis(200);
-/// A chunk is *prompt* if it is confirmed within this time, plus a share of `PROMPT_QUEUEING`. A
-/// link counts as fast, and gets large chunks, after `MAX_BYTES` of prompt chunks in a row. That is
-/// more than a narrow link lets pass in a burst.
+/// A chunk is *prompt* if it is confirmed within this time, plus an allowance for the bytes in
+/// flight (see `PROMPT_QUEUEING`).
+///
+/// Only a *fast* link gets chunks of `LARGE_CHUNK_BYTES`. A link counts as fast after `MAX_BYTES`
+/// of prompt chunks in a row, which is more than a narrow link lets pass in a burst.
 const PROMPT_TIME: Duration = Duration::from_millis(20);
-/// The extra time for a prompt chunk if `MAX_BYTES` are in flight. It is proportionally less with
-/// fewer bytes.
+/// The allowance of a prompt chunk if `MAX_BYTES` are in flight. It is proportionally less with
+/// fewer bytes: with half as many, a chunk is prompt within 20 ms + 50 ms.
 const PROMPT_QUEUEING: Duration = Duration::from_millis(100);
 /// An unused window halves in this time, because the link may have changed.
 const HALF_LIFE: Duration = Duration::from_millis(500);
@@ -130,8 +143,10 @@ impl State {
 
     /// Records a chunk's response time, and returns the shortest one so far.
     ///
-    /// The first chunk also sets the initial window. Up to two round trips of its time are due to
-    /// TCP's slow start, and say nothing about the bandwidth, so they are subtracted.
+    /// The first chunk also sets the initial window, to what the link carries in `FIRST_TIME`. Up
+    /// to two round trips of the chunk's time are due to TCP's slow start, and say nothing about
+    /// the bandwidth, so they are subtracted. If 16 KiB take 100 ms after that, the window is 48
+    /// KiB.
     fn measure(&mut self, in_flight: usize, took: Duration) -> Duration {
         if self.base_time.is_none() {
             let transfer_time = took.saturating_sub(2 * self.round_trip.unwrap_or_default());
@@ -145,9 +160,11 @@ impl State {
         base_time
     }
 
-    /// Returns the number of bytes that may be in flight. It is zero until a chunk has been
-    /// measured, so that the first chunk goes alone. Otherwise several chunks would be committed
-    /// together, and the measured time would cover all of them.
+    /// Returns the number of bytes that may be in flight.
+    ///
+    /// The limit is zero until a chunk has been measured. An empty window still admits one chunk,
+    /// so the first chunk goes alone. Otherwise several chunks would be committed together, and the
+    /// measured time would cover all of them.
     fn limit(&self) -> usize {
         if self.base_time.is_some() { self.bytes } else { 0 }
     }
@@ -160,7 +177,8 @@ impl UploadWindow {
         let state = &mut *lock(&self.state);
         state.age();
         // Split the bytes into equal parts of about the target size, so that no tiny chunk is left
-        // over.
+        // over. The number of parts is rounded to the nearest integer: with a target of 64 KiB,
+        // 130 KiB become two parts of 65 KiB.
         let parts = (ready_bytes + state.chunk_bytes / 2) / state.chunk_bytes;
         let next_chunk_bytes = ready_bytes.div_ceil(parts.max(1)).min(MAX_DATA);
         (next_chunk_bytes, state.limit())
@@ -222,13 +240,15 @@ impl Permit<'_> {
         let took = now - self.sent;
         state.latest = Some((self.sent, now));
 
-        // The first measurement must come from a chunk that was sent alone.
+        // The first measurement must come from a chunk that was sent alone. (Here and below,
+        // `self.bytes` is the size of this chunk, and `state.bytes` is the size of the window.)
         let was_sent_alone = self.in_flight <= self.bytes;
         if state.base_time.is_none() && !was_sent_alone {
             return;
         }
 
-        // `scale` is the ratio of the acceptable response time to the measured one.
+        // `scale` is the ratio of the acceptable response time to the measured one. Above 1, the
+        // window may grow, and below 1, it must shrink.
         let base_time = state.measure(self.in_flight, took);
         let is_narrow = state.bytes < CHUNK_BYTES && state.round_trip < Some(NARROW_QUEUEING / 2);
         let max_queueing = if is_narrow { NARROW_QUEUEING } else { MAX_QUEUEING };
@@ -243,8 +263,9 @@ impl Permit<'_> {
             state.base_time = None;
         }
 
-        // Multiply this chunk's share of the window by `scale`. When all chunks in flight have done
-        // so, after one round trip, the whole window has been scaled.
+        // Scale only the part of the window that this chunk has occupied. With a `scale` of 1.5, a
+        // chunk of 64 KiB counts as 96 KiB, so the window grows by 32 KiB. When all chunks in
+        // flight have been confirmed, after one round trip, the whole window has been scaled.
         //
         // The window at most doubles per round trip, because even a slow link may let a first burst
         // pass quickly. If less than half of the window was in use, the source of the data is the
@@ -256,7 +277,7 @@ impl Permit<'_> {
 
         // Choose the size of the next chunks: a quarter of the size to which the window is expected
         // to grow. With several chunks in flight, all hops on their way can work at the same time.
-        // Only a link that has been fast for a whole window of the maximum size gets large chunks.
+        // The exception is a fast link, which gets large chunks; see `PROMPT_TIME`.
         let quarter = (state.bytes as f64 * scale.max(1.0) / 4.0) as usize;
         let fill_ratio = self.in_flight as f64 / MAX_BYTES as f64;
         let is_prompt = took <= PROMPT_TIME + PROMPT_QUEUEING.mul_f64(fill_ratio);

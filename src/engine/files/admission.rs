@@ -2,8 +2,14 @@
 //!
 //! A state machine must not read a clock or a setting, because these differ between servers. So the
 //! leader writes what the store needs into each command: the feature level, the time, and the
-//! identity of the cluster. This module also decides which commands may use the reserved space when
-//! the disks are full.
+//! identity of the cluster.
+//!
+//! This module also holds back lock renewals and the chunks of uploads until it is time to propose
+//! them. And it decides which commands may use the *reserve*, the disk space that is set aside so
+//! that deletions still work on a full disk.
+//!
+//! The server handles the calls of clients in *batches*. It calls `begin_batch` once for each
+//! batch, and then `rewrite` for each command in it.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -64,9 +70,10 @@ impl FileAdmission {
         if is_on(Bug::DatesByOwnClock) {
             return own_time;
         }
-        // `agreed` is a lower and an upper bound on the time, derived from the voters' clocks.
-        // `for_change` replaces `own_time` by a bound that is far ahead of it. It uses the upper
-        // bound if its second argument is `true`, and the lower bound otherwise.
+        // `agreed` holds a lower and an upper bound on the time, derived from the voters' clocks.
+        // `for_change` compares `own_time` with the upper bound if its second argument is `true`,
+        // and otherwise with the lower bound. It returns that bound if `own_time` is more than a
+        // minute behind it, and `own_time` if not.
         let Some(agreed) = self.shared.agreed_date() else { return own_time };
 
         // Warn once when this server's clock falls behind.
@@ -97,26 +104,33 @@ impl Admission for FileAdmission {
         network: &dyn Links,
     ) -> Option<Duration> {
         let level = self.shared.feature_level().get();
+        // Each of these two feature levels has also introduced an addition to commands.
         self.adds_time = level >= FeatureLevel::ATTRIBUTES;
         self.keeps_authors = level >= FeatureLevel::BUCKET_SETTINGS;
         self.founding = network.founding();
 
         self.bulk.hold_or_release(calls, node);
+        // If renewals are held back, this may return a delay, after which the server begins another
+        // batch.
         self.renewals.hold_or_release(calls, node.role())
     }
 
+    /// Runs after the server has handled a message. Returns whether the queue of chunks has
+    /// something to propose now, for which the server then begins another batch.
     fn end_turn(&mut self, node: &Node) -> bool {
         self.bulk.observe(node)
     }
 
     fn rewrite(&self, command: Bytes, date: &mut dyn FnMut() -> Timestamp) -> Bytes {
         let command = if self.keeps_authors { command } else { without_author(command) };
-        // Keep the command from raising the feature level above the recorded one. Do this before
-        // the time is added, because the envelope that carries the time would count as raising the
-        // level.
+        // Keep the command from raising the store's feature level above the level that is recorded
+        // for the cluster. Do this before the time is added: `timed` wraps the command in an
+        // envelope, and that envelope would count as raising the level.
         let mut command = self.shared.feature_level().impose_on(command);
 
         let time = if self.adds_time { Some(self.timestamp_for(&command, date())) } else { None };
+        // Record the time in the history of clocks, which detects jumps of the wall clock so that
+        // files do not expire early.
         if let Some(history) = self.shared.clock_history()
             && let Some(time) = time
         {
@@ -135,26 +149,31 @@ impl Admission for FileAdmission {
         with_cluster(command, self.founding.unwrap_or(self.cluster))
     }
 
+    /// Returns whether the servers must exchange their wall-clock times, to agree on a date.
     fn needs_dates(&self) -> bool {
         self.shared.feature_level().get() >= FeatureLevel::BUCKET_SETTINGS
     }
 
-    /// Decides whether a command may use the disk space that a full disk reserves for deletions.
+    /// Decides whether a command is still accepted once a full disk has used half of its reserve.
     fn reserve_claim(&self, command: &Bytes) -> ReserveClaim {
         if renews(command) {
             // Lock renewals keep arriving and free nothing, so they would use up the whole reserve.
             ReserveClaim::Never
         } else if without_scope(command) == open_session() {
+            // A client needs a session in order to delete, so sessions get a small share.
             ReserveClaim::Session
         } else if without_scope(command) == close_session(0) {
-            // `Client::check_writable` sends this no-op to test whether the cluster accepts writes.
+            // Session 0 never exists. `Client::check_writable` sends this no-op to test whether the
+            // cluster accepts writes, and such tests get a small share too.
             ReserveClaim::Probe
         } else {
             ReserveClaim::IfItRemoves
         }
     }
 
-    /// Counts the routine entries at the end of `entries`: those that renew, age or expire locks.
+    /// Counts the consecutive *routine* entries at the end of `entries`: those that renew locks,
+    /// report their ages, or expire them. A server with a full disk takes a snapshot after new
+    /// entries, to free what they have deleted, but not after routine ones.
     fn routine_tail(&self, entries: &Entries) -> usize {
         entries.iter().fold(0, |tail, entry| match &entry.payload {
             Payload::Command(command) if keeps_time(command) => tail + 1,

@@ -6,6 +6,10 @@
 //! therefore keeps a *former clock* for each jump: the time as it would be without that jump. If
 //! data has expired by the current clock but not by a former clock, the leader *postpones* its
 //! deletion.
+//!
+//! For example, suppose that a rule keeps files for 30 days, and the clock jumps a year ahead. A
+//! file from yesterday has then expired by the current clock, but is one day old by the former
+//! clock, so it is kept.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -68,6 +72,8 @@ impl Sweeper {
         // last buckets.
         if self.cursor.is_none() && self.last_trigger != Some(trigger) {
             self.last_trigger = Some(trigger);
+            // A sweep begins at the first unfinished upload, and goes on to the files of each
+            // bucket.
             self.cursor = Some(Sweep::Uploads(None));
         }
         let sweep = self.cursor.take()?;
@@ -77,14 +83,16 @@ impl Sweeper {
             Sweep::Files { bucket, .. } => format!("files of the bucket `{bucket}`"),
         };
 
-        // Delete only what has expired by the former clocks too, and count the rest as postponed.
+        // The store calls `may_delete` for each file or upload that has expired by `date`. Delete
+        // only what has expired by the former clocks too, and count the rest as postponed.
         let mut may_delete = |lifetimes: &[Range<Timestamp>]| {
             let reason = history.and_then(|history| reason_to_wait(history, lifetimes, date));
-            // The default value has a count of zero, and adds nothing.
+            // Without a reason to wait, this adds `Postponed::default()`, which counts nothing.
             self.postponed.add(reason.unwrap_or_default());
             reason.is_none()
         };
         let (due, next_cursor) = store.sweep(sweep, date, &mut may_delete);
+        // If this step has completed the sweep, publish what the sweep has postponed.
         if next_cursor.is_none()
             && let Some(history) = history
         {
@@ -103,15 +111,16 @@ impl Sweeper {
 /// Returns why the deletion of a file or an upload is postponed, or `None` if it may be deleted.
 ///
 /// A *lifetime* is the span of time for which a rule keeps the file or upload, and there is one for
-/// each rule that deletes it. The item may be deleted as soon as one
-/// lifetime has ended by all clocks, so the shortest wait decides.
+/// each rule that deletes it. The item may be deleted as soon as one lifetime has ended by all
+/// clocks, so the shortest wait decides.
 fn reason_to_wait(
     history: &ClockHistory,
     lifetimes: &[Range<Timestamp>],
     date: Timestamp,
 ) -> Option<Postponed> {
     let reasons = lifetimes.iter().map(|lifetime| history.postpones(lifetime, date));
-    // `None`, which means that there is no reason to wait, is the minimum.
+    // Each reason is an `Option`, and `None` sorts first. So a single lifetime without a reason to
+    // wait makes the result `None`.
     reasons.min_by_key(|reason| reason.map(|it| it.wait_seconds))?
 }
 
@@ -129,7 +138,8 @@ fn report(history: &ClockHistory, postponed: Postponed) {
     }
 }
 
-/// Returns the date for the log entry that expires abandoned multipart uploads.
+/// Returns the date for the log entry that expires abandoned multipart uploads. An upload counts as
+/// *abandoned* a week after its last part, regardless of lifecycle rules.
 ///
 /// That entry carries only a date, and removes every upload that counts as abandoned at that date.
 /// It cannot exempt a single upload. So if the expiry of an upload is postponed, the date is moved

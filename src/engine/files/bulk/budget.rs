@@ -1,15 +1,22 @@
 //! Estimates the *budget*: how many uncommitted bytes a small write may have to wait behind. The
 //! leader's `BulkQueue` holds the chunks of uploads back while the log exceeds the budget.
 //!
-//! The budget is what the cluster commits within a target latency, which is a multiple of the
-//! latency of a write that does not queue. Only commit latencies are measured, so it does not
-//! matter whether a link, a disk or the processor is the limit. On a link with a long round trip,
-//! the budget exceeds what uploads have in flight, and delays no chunk.
+//! A small write should be committed within a *target* latency, so the budget is what the cluster
+//! commits in that time. For example, if a write takes 2 ms without queueing, the target is 10 ms.
+//! A cluster that commits 100 MB per second then gets a budget of about 1 MB.
 //!
-//! The target depends on two latencies. The *shortest* is the lowest commit latency seen so far.
-//! The *recent* one is measured while no chunk is in flight. During an upload, that takes a
-//! *probe*: chunks are held back until the log has drained, and a write that changes nothing is
-//! timed.
+//! Only commit latencies are measured, so it does not matter whether a link, a disk or the
+//! processor is the limit. A link with a long round trip gets a long target. The budget then
+//! exceeds what uploads have in flight, and delays no chunk.
+//!
+//! The target is the higher of two values:
+//!
+//! - Five times the *shortest* latency, which is the lowest commit latency seen so far.
+//! - Twice the *recent* latency, which is what a write has lately taken with no chunk in flight.
+//!
+//! Between uploads, ordinary writes show the recent latency. During an upload, the leader must
+//! *probe* for it: it holds chunks back until the log has drained, and times a write that changes
+//! nothing.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -34,8 +41,9 @@ const IDLE_TIME: Duration = Duration::from_secs(1);
 /// The number of probes in a row, of which the fastest counts. The first one is slow because the
 /// servers still apply the chunks before it.
 const PROBES: usize = 2;
-/// The smallest budget. It admits two ordinary chunks, so that a slow link carries one while the
-/// other is acknowledged. Large chunks are only sent over fast links.
+/// The smallest budget. It admits two chunks of `CHUNK_BYTES`, so that a slow link carries one
+/// while the other is acknowledged. (A chunk is admitted while the bytes *before* it are within the
+/// budget.) Larger chunks need no allowance, because they are only sent over fast links.
 const MIN_BYTES: u64 = 3 * CHUNK_BYTES as u64 / 2;
 
 /// The limit on uncommitted bytes, and the measurements that it is derived from.
@@ -43,7 +51,8 @@ const MIN_BYTES: u64 = 3 * CHUNK_BYTES as u64 / 2;
 pub(super) struct Budget {
     /// The budget in bytes. It is unlimited (`None`) until a chunk has missed the target latency.
     limit: Option<u64>,
-    /// The proposals that are not committed yet. The node limits their number.
+    /// The *proposals*, or batches of appended entries, that are not committed yet, oldest first.
+    /// The Raft node limits their number.
     proposals: VecDeque<Proposal>,
     /// The number of chunks in `proposals`.
     chunks: usize,
@@ -53,11 +62,13 @@ pub(super) struct Budget {
     has_new_probe: bool,
     /// The time of the last commit at which chunks were in flight.
     chunks_until: Option<Time>,
-    /// No chunk is admitted until the proposals up to this index are committed.
+    /// No chunk is admitted until the proposals up to this index are committed. This keeps chunks
+    /// from delaying a probe, or small writes that are late already.
     barrier: Index,
     /// The shortest commit latency.
     shortest: Option<Duration>,
-    /// The last latencies of probes, or of writes while there was no upload.
+    /// The last samples of the recent latency, oldest first. They come from probes, or from writes
+    /// while there was no upload.
     latest: [Duration; PROBES],
     /// When the recent latency was last measured, or a probe was last sent.
     measured_at: Option<Time>,
@@ -102,9 +113,10 @@ impl Budget {
         self.chunks + self.new_chunks == 0
     }
 
-    /// Begins the next proposal. `observe` resets these counts when a proposal appears in the log.
-    /// If they are still set, the Raft node has refused the previous proposal, so they are
-    /// discarded.
+    /// Begins the next proposal, whose contents `add_chunk` and `add_probe` then record.
+    ///
+    /// `observe` takes over that record when the proposal appears in the log. If a record is still
+    /// left here, the Raft node has refused the previous proposal, so the record is discarded.
     pub(super) fn begin_proposal(&mut self) {
         self.new_chunks = 0;
         self.has_new_probe = false;
@@ -215,6 +227,7 @@ impl Budget {
             self.measured_at = None;
         }
 
+        // Only a proposal with chunks, and with a measurable latency, shows the cluster's rate.
         if proposal.chunks == 0 || took.is_zero() {
             return;
         }

@@ -28,7 +28,8 @@ use budget::Budget;
 
 /// An upload, or small traffic, counts as ongoing for this long after its last request.
 const ONGOING_FOR: Duration = Duration::from_secs(2);
-/// While no upload is in progress, only a write of at least this size is checked for being a chunk.
+/// While no upload is in progress, the queue ignores a batch of calls unless one of them has at
+/// least this size. That saves decoding every small write to see whether it is a chunk.
 const MIN_CHUNK_BYTES: usize = 16 << 10;
 /// The limits on the number of waiting calls, their total size, and their waiting time. Beyond any
 /// of these limits, the oldest call is proposed regardless of the budget.
@@ -55,13 +56,18 @@ pub(crate) struct BulkQueue {
 struct Waiting {
     call: Call,
     is_chunk: bool,
+    /// The session of the write, and its serial number in that session.
     id: SessionSerial,
+    /// When the call was queued.
     since: Time,
 }
 
 impl Waiting {
     /// Returns whether the write `later` must wait behind this call, because it belongs to the same
     /// session and would overtake this call by too many requests.
+    ///
+    /// A chunk with the serial number 100 lets the writes up to 164 pass. Write 165 is queued, and
+    /// lets no later write of its session pass.
     fn blocks(&self, later: SessionSerial) -> bool {
         let max_lead = if self.is_chunk { MAX_OVERTAKING } else { 0 };
         let lead = later.serial.saturating_sub(self.id.serial);
@@ -123,6 +129,8 @@ impl BulkQueue {
 
     /// Measures the progress of the log. Returns whether there is something to propose now.
     pub(crate) fn observe(&mut self, node: &Node) -> bool {
+        // A server that does not lead forgets its measurements. It releases any waiting calls, so
+        // that they are refused and their clients can look for the leader.
         if node.role() != RoleKind::Leader {
             self.budget = Budget::default();
             return !self.waiting.is_empty();
@@ -159,6 +167,8 @@ impl BulkQueue {
         match traffic {
             Traffic::Bulk => self.last_chunk = Some(now),
             Traffic::Small => self.last_small = Some(now),
+            // Other parts of a transfer, such as the command that completes an upload, and the
+            // store's background work are no reason to delay chunks.
             Traffic::Incidental => {}
         }
 

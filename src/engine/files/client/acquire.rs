@@ -65,8 +65,10 @@ impl Client {
         request: LockRequest<'_>,
         wait: &Timeout,
     ) -> Result<(LockInfo, Tenure), ClientError> {
-        // An idempotency key makes all attempts count as one request. The key has a random client
-        // ID from the range for clients that make only one request.
+        // An idempotency key makes all attempts count as one request. The key gets a random client
+        // ID, with the bit `ONE_SHOT` that marks a client that makes only one request. Its
+        // fingerprint normally is a hash of the request, but a random number will do, because no
+        // other request uses this key.
         let (high, low) = self.new_uuid().as_u64_pair();
         let client_id = (high ^ low) | IdempotencyKey::ONE_SHOT;
         let keyed_client =
@@ -74,7 +76,9 @@ impl Client {
         let began = Instant::now();
         let mut may_be_held = false;
 
-        // Once an attempt may have taken the lock, only a definite answer ends the retries.
+        // Once an attempt may have taken the lock, only a definite answer ends the retries: the
+        // lock, or a *final* refusal, which every attempt with this key gets. Any other error is
+        // about one attempt only, and says nothing about the earlier ones.
         let lock = loop {
             match keyed_client.send_acquire(request).await {
                 Err(ClientError::Unknown) => may_be_held = true,
@@ -93,8 +97,8 @@ impl Client {
             tenure.confirm(Instant::now());
         }
 
-        // The retries may have taken longer than the TTL. If a renewal is due, renew the lock
-        // before returning it.
+        // The retries may have taken longer than the TTL. If a renewal is due, which means that the
+        // tenure is no longer fresh, renew the lock before returning it.
         while !tenure.is_fresh() {
             let sent = Instant::now();
             match self.renew(lock.token).await {
@@ -125,8 +129,9 @@ impl Client {
         }
     }
 
-    /// Makes a change, and retries it once in a new session if the old one has expired. Neither
-    /// waiting for a lock nor renewing it keeps a session open.
+    /// Makes a change, and retries it once in a new session if the old one has expired. That can
+    /// easily happen with locks, because neither waiting for a lock nor renewing it keeps a session
+    /// open.
     async fn change_after_idling(
         &self,
         command: Command,

@@ -2,7 +2,8 @@
 //!
 //! The store saves the answer to such a change under its key, and returns that answer to retries.
 //! But a retry can fail before the store has looked up the key, for example while it uploads its
-//! content, although an earlier attempt has succeeded. The client then does one of two things:
+//! content, although an earlier attempt has succeeded. What the client does then depends on whether
+//! the failure is a *final* refusal, which is one that every retry with the same key must get too:
 //!
 //! - After a final refusal, it [declines](Client::decline) the change. It sends a *stand-in*, a
 //!   command that only saves the refusal under the key. If the key already has an answer, the store
@@ -89,6 +90,8 @@ pub impl Client {
         if self.key.is_none() {
             return Err(refusal.into());
         }
+        // A stand-in that is applied is answered with its refusal, so it arrives here as an error.
+        // `recall_or` passes a final refusal on unchanged.
         match self.request(refusal.stand_in(), &[], self.key).await {
             Err(error) => self.recall_or(self.never_sent(error)).await,
             saved_answer => saved_answer,

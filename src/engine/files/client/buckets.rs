@@ -43,6 +43,7 @@ impl Client {
     /// It is refused if the bucket does not exist. [`ClientError`] lists the other ways in which
     /// this can fail.
     pub async fn bucket(&self, bucket: &str) -> Result<Folder, ClientError> {
+        // A bucket exists if any file is in it, so ask for its first file.
         let prefix = format!("{bucket}/");
         let mut selection = Selection::new(&*prefix);
         selection.limit = 1;

@@ -5,9 +5,10 @@
 //! corrupted on its disk. Instead, the client asks a server to verify the bytes before it sends the
 //! command.
 //!
-//! An append does not depend on the stored pieces of a file, so its new bytes stay readable even if
-//! those are corrupted. It is merged only with the file's *tail*, the last bytes that are not yet a
-//! piece. Each server verifies the tail when it applies the append.
+//! Appends are a special case. A file's content consists of *pieces*, which are stored ranges, and
+//! a *tail*, the last bytes that are not yet a piece. Appended bytes are merged only with the tail,
+//! so they stay readable even if a piece is corrupted. Each server verifies the tail itself when it
+//! applies the append.
 
 use std::ops::Range;
 
@@ -25,11 +26,14 @@ use super::session::ClientSessionExt;
 use super::{Client, ClientError, ClientResponse, answer};
 
 impl Client {
-    /// Returns whether a command must be checked for corruption before it is sent.
+    /// Returns whether a command must be checked for corruption before it is sent. That is so in
+    /// three cases:
     ///
-    /// An append discards a corrupted tail permanently. So if an archive may have an intact copy of
-    /// the tail, appends are checked too, which gives the server the chance to repair the tail
-    /// first.
+    /// - The server in this process knows of corruption that it cannot repair.
+    /// - The command reuses stored bytes, as a copy does. Only a sandbox skips this check.
+    /// - The command appends, and the server has an archive. An append discards a corrupted tail
+    ///   permanently, and the check gives the server the chance to first repair the tail from the
+    ///   archive.
     pub(super) fn must_verify(&self, command: &Command) -> bool {
         let transport = &self.shared.requester.transport;
         transport.has_corruption()
@@ -38,8 +42,8 @@ impl Client {
     }
 
     /// Sends a command, unless it depends on corrupted bytes. In that case, a stand-in command is
-    /// sent that only logs the refusal. If an earlier attempt with the same key has an answer, the
-    /// stand-in returns that answer.
+    /// sent that only logs the refusal. If an earlier attempt with the same idempotency key has an
+    /// answer, the stand-in returns that answer.
     pub(super) async fn verify_and_request(
         &self,
         command: Command,
@@ -86,6 +90,7 @@ impl Client {
         numbers: &[u32],
         deadline: Option<Instant>,
     ) -> Result<(), ClientError> {
+        // Each answer says in `next` where the following query must continue.
         let now = self.shared.requester.transport.date();
         let mut from = 0;
         loop {
@@ -184,6 +189,7 @@ pub impl Client {
         if !self.shared.requester.transport.has_corruption() {
             return Ok(());
         }
+        // With a limit of 0, the server reads nothing, and only reports what it already knows.
         match Box::pin(self.verify(&file.to_string(), range, 0)).await {
             Err(error @ ClientError::Refused(Refusal::Corrupted { .. })) => Err(error),
             // Ignore other errors: the content of a deleted file may still be readable.

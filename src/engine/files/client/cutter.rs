@@ -47,12 +47,16 @@ const LARGE_CONTENT: u64 = 4 << 20;
 const FILL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Reads a source chunk by chunk.
+///
+/// If the upload's memory is limited, each chunk needs a `Lease`, which is a reservation of memory.
+/// For each chunk, the caller uses `try_reserve` to get the lease, `next` to read the chunk, and
+/// `take_lease` to keep the lease for as long as the chunk is in flight.
 pub(super) struct Cutter<'a, S> {
     source: &'a mut S,
     /// The announced size of the content. The source may provide more or less.
     pub(super) size: Option<u64>,
-    /// Whether pieces are gathered into full chunks of either size. If not, only large chunks are
-    /// gathered, and in all other cases each piece becomes a chunk as soon as it arrives.
+    /// Whether ordinary chunks are gathered, as large chunks always are. If not, each piece becomes
+    /// an ordinary chunk as soon as it arrives.
     always_gathers: bool,
     /// The total size of the chunks returned so far, which is the offset of the next chunk.
     offset: u64,
@@ -146,7 +150,8 @@ impl<'a, S: Source> Cutter<'a, S> {
     fn next_length(&self, is_large: bool) -> usize {
         let full_length = if is_large { LARGE_CHUNK_BYTES } else { CHUNK_BYTES } as u64;
         // Chunks end at multiples of their size, so that equal contents get equal chunks, which can
-        // be deduplicated.
+        // be deduplicated. At an offset of 300 KiB, for example, an ordinary chunk gets 212 KiB,
+        // and so ends at 512 KiB.
         let length = full_length - self.offset % full_length;
         self.left().map_or(length, |left| left.min(length)) as usize
     }
@@ -247,7 +252,8 @@ impl Chunk {
         Self::Plain(first)
     }
 
-    /// Returns the `header`, followed by this chunk.
+    /// Returns the `header`, followed by this chunk. For a gathered chunk, the header is written
+    /// into the free space before it. Any other chunk is copied.
     pub(super) fn behind(self, header: &[u8]) -> Bytes {
         match self {
             Self::Gathered(mut buffer) if header.len() <= HEADER_ROOM => {

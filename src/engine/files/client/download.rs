@@ -2,7 +2,12 @@
 //! before it is sent, so a download of any size takes little memory.
 //!
 //! A *page* is the range of bytes that one query returns. In a *direct* download, the pages are the
-//! stored chunks themselves, which avoids a copy. Other downloads get copies of small pages.
+//! stored chunks themselves, which avoids a copy. But a stored chunk can be large, so only a
+//! limited number of downloads are direct. The others get copies of small pages.
+//!
+//! The server keeps the content of a deleted file while a download of it is in progress. For that,
+//! it records the offset at which it expects each download to continue. To *release* a download is
+//! to tell the server that it will not continue, so that the server can drop that record.
 
 use std::future::poll_fn;
 use std::io;
@@ -50,8 +55,8 @@ pub struct Download {
     remaining: Range<u64>,
     /// The task that fetches the next page.
     pending: Option<JoinHandle<io::Result<Bytes>>>,
-    /// Set if this download is direct. The reference count, less the client's own reference, is the
-    /// number of direct downloads.
+    /// Set if this download is direct. The `Rc` serves as a counter: the client holds one
+    /// reference, and each of its direct downloads holds another.
     direct: Option<Rc<()>>,
     /// Whether to tell the server, if the download is dropped before its end, that it need not keep
     /// the content for a resumption.
@@ -124,6 +129,7 @@ impl Download {
 
     /// Tells the server in this process that nobody will continue reading a content from `offset`.
     pub fn release(local: Client, uuid: Uuid, offset: u64) {
+        // The request needs a task. If this thread cannot spawn one, nothing is sent.
         if has_local_set() {
             let request =
                 Request::Read(PageQuery::release(uuid, offset).encode(), local.consistency);
@@ -132,7 +138,7 @@ impl Download {
     }
 
     /// Starts a task that fetches the next page. `is_first` says that no bytes of the download have
-    /// been read yet.
+    /// been read yet, so that the server has no record of it.
     fn fetch_next(&mut self, is_first: bool) {
         if self.remaining.is_empty() {
             return;
@@ -181,6 +187,7 @@ impl ContentSource {
     async fn page(self: Rc<Self>, query: PageQuery, is_direct: bool) -> io::Result<Bytes> {
         let Self { local, cluster, uuid } = &*self;
         let outcome = local.call(Request::Read(query.encode(), local.consistency), None).await;
+        // The answer to a `PageQuery` is the raw content, and is empty if the page cannot be read.
         let mut page = outcome.answered.map(|it| it.answer).unwrap_or_default();
         if page.is_empty() {
             // The local server failed or is behind, so ask the cluster.

@@ -102,6 +102,7 @@ impl Client {
                 let on_renewal = |renewed| publish.send_modify(|(current, _)| *current = renewed);
                 let loss = task_client.keep(token, tenure, on_renewal).await;
                 publish.send_modify(|(_, lost)| *lost = Some(loss));
+                // Even after the lock is lost, only the stop signal ends the task.
                 std::future::pending().await
             };
             let stop_signal = tokio::select! {
@@ -132,8 +133,8 @@ pub impl Client {
     /// Renews a lock until it is lost, and returns why it was lost. Calls `confirmed` with the
     /// extended tenure after each renewal. See [`Tenure::keep`].
     async fn keep(&self, token: LockToken, tenure: Tenure, confirmed: impl FnMut(Tenure)) -> Loss {
-        // A renewal starts at `renew_at` and must succeed by `deadline`. Wait for one server only
-        // half of that margin, so that there is time to ask a new leader if the old one hangs.
+        // A renewal starts at `renew_at` and must succeed by `deadline`. Give a single server at
+        // most half of that margin, so that there is time to ask a new leader if the old one hangs.
         let half_of_margin = (tenure.deadline() - tenure.renew_at()) / 2;
         let attempts =
             Attempts { per_server: self.attempts.per_server.min(half_of_margin), ..self.attempts };

@@ -111,11 +111,13 @@ pub struct Client {
     /// The scope (a set of name prefixes, encoded as text) to which the store restricts its
     /// requests.
     scope: Option<Rc<str>>,
-    /// Only set in a client that sends the chunks of an upload. After each chunk, the client stores
-    /// here why the chunk got no answer, or `None` if it got one. Despite a reason here, an earlier
-    /// attempt at that chunk may have succeeded.
+    /// Tells an upload why one of its chunks has failed, which `ClientError::Unknown` does not say.
+    /// It is only set in a client that sends the chunks of an upload.
+    ///
+    /// After each chunk, the client stores here why the chunk got no answer, or `None` if it got
+    /// one. Even if there is a reason, an earlier attempt at that chunk may have succeeded.
     chunk_lost: Option<Rc<Cell<Option<NotDone>>>>,
-    /// Limits the memory for the chunks of its upload.
+    /// Limits the memory for the chunks of the one upload that this client is for.
     chunk_memory: Option<Rc<ChunkMemory>>,
     /// Limits the time for checking that the stored bytes which a change reuses, as in a copy, are
     /// not corrupted.
@@ -416,6 +418,7 @@ pub impl Client {
     /// Like [`at`](Client::at), but waits for the whole timeout: the server may have to read its
     /// snapshot first.
     fn waiting_at(&self, server: ServerId) -> Client {
+        // `at_most_once` is what lets the single attempt take the whole timeout.
         let attempts = Attempts { pinned: Some(server), at_most_once: true, ..self.attempts };
         Client { attempts, ..self.clone() }
     }

@@ -95,6 +95,7 @@ impl Client {
     ) -> Result<ClientResponse, ClientError> {
         let mut stat = self.query(Query::Stat { file: file.to_owned() }).await?;
         let Answer::Stat(info) = &mut stat.answer else { return Ok(stat) };
+        // The returned metadata names the revision that is read.
         info.revision = revision.unwrap_or(info.revision);
         let uuid = info.uuid;
         let revision = info.revision;
@@ -106,9 +107,10 @@ impl Client {
     /// Reads `range` page by page, up to the end of one version of a file. `page_query` builds the
     /// query for that version from an offset and a limit.
     ///
-    /// Only the first page normally uses that query, because the history may forget the version
-    /// during the read. Later pages are plain reads by UUID, which is correct because the content
-    /// of a UUID only grows.
+    /// Only the first page normally uses that query, because the store's history of old versions
+    /// may forget this one during the read. The first answer gives the size of the version. Later
+    /// pages are plain reads by UUID up to that size, which is correct because the content of a
+    /// UUID only grows.
     async fn read_pages(
         &self,
         uuid: Uuid,

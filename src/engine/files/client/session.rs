@@ -57,8 +57,8 @@ impl Data<'_> {
     }
 }
 
-/// A session counts as nearly full at this many requests since its oldest unanswered one. The store
-/// keeps 256 answers per session.
+/// A session counts as nearly full once this many requests have followed its oldest unanswered one.
+/// The store must keep the answers to all of those, and has space for 256 answers per session.
 const MAX_OPEN_REQUESTS: u64 = 192;
 /// No session has this id, because a session's id is the index of the entry that opened it.
 const NO_SESSION: u64 = 0;
@@ -71,10 +71,13 @@ impl Client {
         data: Data<'_>,
         key: Option<IdempotencyKey>,
     ) -> Result<ClientResponse, ClientError> {
+        // A dropped `Staged` only queues its upload to be discarded. The next request, such as this
+        // one, starts the task that discards it.
         self.ensure_discard_task();
         let session = self.session().await?;
 
-        // A chunk of an upload must wait for space in the upload window.
+        // A chunk of an upload must wait for space in the upload window, which limits the bytes in
+        // flight.
         let permit = match command {
             Command::Stage { .. } | Command::StagePart { .. } => {
                 let admitted = self.shared.requester.admit_new(data.len(), self.timeout()).await;
@@ -99,7 +102,7 @@ impl Client {
         {
             self.shared.requester.window().note_round_trip(sent.elapsed());
         }
-        // Tell the upload that this chunk belongs to why the chunk got no answer, if it got none.
+        // If this is a chunk and it got no answer, pass the reason on to its upload.
         if let Some(chunk_lost) = &self.chunk_lost {
             chunk_lost.set(outcome.answered.as_ref().err().copied());
         }
@@ -123,20 +126,25 @@ impl Client {
                 }
                 answer.unwrap_or(Err(ClientError::Unknown))
             }
-            // The cluster's feature level may be too low for the command. The store does not save
-            // these two refusals as the request's answer. So another attempt at the same request
-            // could still be applied after the level is raised, although the caller got a refusal.
-            // Prevent that with a stand-in: a command with the same serial number and key, which
-            // changes nothing, and whose refusal is saved as the answer to all attempts.
+            // These two refusals can mean that the cluster's feature level is too low for the
+            // command, and the store does not save them as the request's answer. So another attempt
+            // at the same request could still be applied after the level is raised, although the
+            // caller got a refusal.
+            //
+            // Prevent that with a *stand-in*: a command with the same serial number and key, which
+            // changes nothing. Its refusal is saved as the answer to all attempts.
             Err(ClientError::Refused(
                 refusal @ (Refusal::NeedsLevel { .. } | Refusal::Malformed { .. }),
             )) if maybe_applied || key.is_some() => {
                 let stand_in =
                     serial.encode(session, refusal.stand_in(), key, None, Data::Borrowed(&[]));
                 match Box::pin(self.call(stand_in, None)).await.into_response() {
+                    // The stand-in got no answer, so the unanswered attempt may still be applied.
                     Err(ClientError::NotDone(_) | ClientError::Unknown) if maybe_applied => {
                         Err(ClientError::Unknown)
                     }
+                    // If only the stand-in's outcome is unknown, this call has changed nothing, so
+                    // `never_sent` turns `Unknown` into `NotDone`.
                     result => result.map_err(|error| self.never_sent(error)),
                 }
             }
@@ -206,7 +214,8 @@ impl Client {
 /// The methods of [`Client`] that only jangada's own crates use. They are not public API.
 #[ext(ClientSessionExt)]
 pub impl Client {
-    /// Sends a command unchanged, without this client's conditions and idempotency key. The answer
+    /// Sends a command unchanged, without this client's conditions, and with the idempotency key
+    /// `key` instead of the client's own. The answer
     /// comes from applying the command, possibly in an earlier attempt of this same call.
     ///
     /// # Errors
@@ -260,6 +269,7 @@ pub impl Client {
 
         // The leader may hold back the chunks of an upload, and lets only `MAX_OVERTAKING` later
         // requests of the same session overtake a chunk. Any further request would have to wait.
+        // A chunk can only be unanswered if the latest one is not older than `oldest`.
         let may_have_open_chunk = last_chunk >= oldest;
         let limit = if may_have_open_chunk { MAX_OVERTAKING } else { MAX_OPEN_REQUESTS };
         last - oldest >= limit

@@ -174,6 +174,9 @@ pub impl Client {
 
     /// Uploads content that is to be appended to the file with the uuid `onto`, which comes from
     /// `append_target`. With `None`, this is [`upload`](Client::upload).
+    ///
+    /// `onto` is only a hint. It lets the store continue that file's hash as each chunk arrives,
+    /// instead of all at once when the upload is appended.
     async fn upload_after(
         &self,
         onto: Option<Uuid>,
@@ -201,6 +204,7 @@ pub impl Client {
         if let Some(upload) = content.upload {
             match &result {
                 Err(ClientError::Refused(_)) => Box::pin(self.discard(upload)).await,
+                // The cluster may be unreachable, so do not make the caller wait for it again.
                 Err(ClientError::NotDone(_)) => self.discard_in_background(upload),
                 // The change may still be made, and needs the upload until then.
                 Err(ClientError::Unknown) => self.discard_later(upload),

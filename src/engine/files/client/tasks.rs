@@ -26,8 +26,9 @@ pub(super) type Twin = UnboundedSender<Box<dyn FnOnce(&Rc<Shared>) + Send>>;
 
 impl Client {
     /// Returns whether the client's tasks run on this thread rather than on the background thread.
-    /// They do if this thread can spawn local tasks, and either has an actor system or is the only
-    /// thread on which the client works.
+    ///
+    /// This thread is preferred if it has an actor system, or if the client cannot move to another
+    /// thread. In either case, it must be able to spawn tasks that are not `Send`.
     pub(super) fn spawns_locally(&self) -> bool {
         // A client cannot move to another thread if its transport cannot, or if it runs in virtual
         // time.

@@ -94,8 +94,9 @@ impl Tenure {
     /// using the lock by then.
     ///
     /// Renewals overlap: while one is unanswered, another starts after each sixth of the TTL, so at
-    /// most six are in flight. Behind an upload on a slow link, each renewal may take more than
-    /// half of the TTL, and sending them one after the other would lose the lock.
+    /// most six are in flight. That matters behind an upload on a slow link, where each renewal may
+    /// take more than half of the TTL. The TTL counts from when a renewal is sent, so the next one
+    /// would be confirmed too late if it had to wait for the answer to the previous one.
     pub async fn keep<F: Future<Output = Renewal>>(
         mut self,
         mut renew: impl FnMut() -> F,
@@ -126,6 +127,7 @@ impl Tenure {
                 Renewal::Refused => return Loss::Gone,
                 // A process that was suspended may see the answer before its timers have fired.
                 _ if Instant::now() >= deadline => return Loss::Unconfirmed,
+                // Retry soon, unless another renewal is in flight and may still succeed.
                 Renewal::Failed if in_flight.is_empty() => next_renewal_at = sent + RETRY_INTERVAL,
                 Renewal::Failed => {}
                 Renewal::Confirmed => {

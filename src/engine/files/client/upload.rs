@@ -1,5 +1,8 @@
 //! Sends the chunks of a large [`Staged`] content, each as an entry of the log. An upload that no
 //! change will use takes space on every server, so this module also discards such uploads.
+//!
+//! Each chunk is sent by its own task. Three things limit how many are in flight: `MAX_CHUNKS`, the
+//! *upload window*, which is a number of bytes that adapts to the link, and the upload's memory.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -40,8 +43,8 @@ const MAX_CHUNKS: usize = 16;
 
 impl Client {
     /// Returns whether to use large chunks for content with `left` more bytes. The link must be
-    /// fast, and no disk may be short of space, because a large chunk can leave the end of a
-    /// segment unused.
+    /// fast, and no disk may be short of space, because a large chunk can leave the end of a log
+    /// segment (one file of the log) unused.
     pub(super) fn suits_large_chunks(&self, left: Option<u64>) -> bool {
         let requester = &self.shared.requester;
         requester.window().is_fast() && !requester.transport.is_short_of_space(left.unwrap_or(0))
@@ -50,7 +53,7 @@ impl Client {
     /// Sends content to the cluster as an upload, several chunks at a time.
     ///
     /// The content consists of `unsent`, which has already been read, followed by `rest`. `command`
-    /// returns the command that stages a chunk, given the UUID of the upload and the offset of the
+    /// returns the command that carries a chunk, given the UUID of the upload and the offset of the
     /// chunk. `progress` is called with the number of bytes that the cluster has confirmed.
     pub(super) async fn send_chunks(
         &self,
@@ -103,18 +106,22 @@ impl Client {
                     check_size(size, offset + unsent.len() as u64, has_source_ended)?;
                 }
 
-                // Either wait for the oldest chunk in flight, or send another. A chunk is cut only
-                // when it can be sent, so that its size matches the current window.
+                // Either wait for the oldest chunk in flight, or send another. A chunk of `length`
+                // bytes is split off `unsent` only when it can be sent, so that its size matches
+                // the current window. With nothing in flight, a chunk is sent even if the window is
+                // too small for it.
                 let (length, window) = self.shared.requester.window().sizes(unsent.len());
                 let in_flight = (offset - confirmed_bytes) as usize;
                 let is_window_full = chunk_tasks.len() == MAX_CHUNKS || in_flight + length > window;
                 let must_wait = has_source_ended || is_window_full || lacks_memory;
                 if must_wait && let Some(oldest) = chunk_tasks.pop_front() {
                     let outcome = wait_for_chunk(oldest).await;
+                    // Only `NotDone` proves that the chunk has not reached the cluster.
                     may_be_in_cluster |= !matches!(outcome, Err(ClientError::NotDone(_)));
                     confirmed_bytes += outcome?;
                     progress(confirmed_bytes);
                 } else if has_source_ended {
+                    // All chunks are confirmed.
                     return Ok::<u64, ClientError>(offset);
                 } else {
                     let client =
@@ -157,6 +164,7 @@ impl Client {
         match outcome {
             Ok(size) => content.size = size,
             Err(error) => {
+                // The upload was dealt with above, so dropping `content` must not discard it.
                 content.upload = None;
                 let saved_answer = Box::pin(self.after_failed_upload(error)).await?;
                 content.first_answer = Some(Box::new(saved_answer));
@@ -217,6 +225,8 @@ async fn discard_abandoned(shared: Weak<Shared>) {
         let clock = client.shared.requester.clock;
         let oldest = {
             let abandoned = &mut *lock(&client.shared.session.abandoned);
+            // If nothing is left, this task ends. Record that under the same lock, so that the next
+            // abandoned upload gets a new task.
             abandoned.has_task = !abandoned.uploads.is_empty();
             abandoned.uploads.front().copied()
         };

@@ -111,6 +111,7 @@ impl Client {
             None => None,
         };
         let chunk_command = |upload, offset| Command::Stage { upload, offset, onto: onto_uuid };
+        // Nothing has been read from the source yet, so the first, unsent chunk is empty.
         self.send_chunks(
             &chunk_command,
             Chunk::default(),

@@ -2,6 +2,12 @@
 //! works on the disk of a server that is not running, as in a salvage. A running server gets lost
 //! chunks from its peers (`server/repair/`).
 //!
+//! A snapshot consists of chunks, and what is lost with a chunk depends on its kind:
+//!
+//! - A chunk of *content* holds bytes of a file or an upload, which is corrupted without it.
+//! - A chunk of *records* describes files and uploads, which are missing without it.
+//! - A *list* refers to other chunks, which cannot be found without it.
+//!
 //! The store is rebuilt in memory: the snapshot is restored without the lost chunks, and the log is
 //! replayed on top of it. A write is reported as *uncertain* if the lost data may have changed its
 //! effect.
@@ -52,8 +58,10 @@ pub fn find_corruption(
 
 /// Finds the corruption as [`find_corruption`] does, and replaces the snapshot and the log by a
 /// snapshot from which a server can start. Corrupted files and parts stay in it, for an operator to
-/// delete. Sessions with corrupted staged content are closed here, because an operator cannot close
-/// them.
+/// delete.
+///
+/// A session may also hold corrupted *staged* content, which was uploaded for a write that has not
+/// been made yet. Such sessions are closed here, because an operator cannot close them.
 ///
 /// # Errors
 /// Fails for the same reasons as [`find_corruption`], or if the snapshot cannot be written.
@@ -67,7 +75,8 @@ pub fn recover_files(
     }
 
     // Write the chunks of the new snapshot. They form a tree, in which a list is a chunk that
-    // refers to other chunks. `chunks` collects the top level of that tree.
+    // refers to other chunks. `chunks` collects the top level of that tree. A chunk that the old
+    // snapshot already had may come without its bytes.
     let mut snapshot = restorable_snapshot(&store, storage.list_length())
         .expect("invariant: the file store has snapshots");
     let mut chunks = Vec::new();
@@ -90,6 +99,7 @@ pub fn recover_files(
         }
         chunks.push(id);
     }
+    // The new snapshot covers every entry, so `false` tells the storage not to keep the log.
     storage.save_snapshot(Snapshot { meta, chunks: chunks.into() }, false);
     Ok(corruption)
 }
@@ -114,7 +124,8 @@ fn replay(
     let (mut store, mut corruption, last_skipped) = restore(storage, &snapshot, &lost_chunks)?;
     corruption.lost_entries = lost_entries.count;
 
-    // If uploads or parts are missing, choose a lost chunk to name in an error about them.
+    // A later entry may need an upload or a part that is missing. The replay then fails, and its
+    // error must name a lost chunk, so use the last one that `restore` has skipped.
     let lacks_uploads =
         corruption.staged + corruption.missing_uploads + corruption.missing_parts > 0;
     let lost_upload_chunk = if lacks_uploads { last_skipped } else { None };
@@ -156,8 +167,9 @@ fn replay(
         }
     }
 
-    // Find the content that includes a lost chunk. An entry that builds on lost bytes creates a
-    // placeholder with an ID that no stored chunk has, so such IDs count as lost, too.
+    // Report the files and uploads whose content includes a lost chunk. When an entry builds on
+    // lost bytes, the store cannot compute the new chunk, and uses a placeholder ID instead. No
+    // stored chunk has such an ID, so every ID that the storage lacks counts as lost, too.
     let is_lost = |id: ChunkId| lost_chunks.contains(&id) || !storage.has_chunk(&id);
     corruption.add_contents(&store, |hash| is_lost(ChunkId(hash.0)));
     Ok((store, meta, corruption))
@@ -182,6 +194,7 @@ fn depends_on_lost_chunk(corruption: &Corruption, command: &Bytes, is_refused: b
 /// originally.
 fn note_uncertain(corruption: &mut Corruption, store: &FileStore, index: u64) {
     corruption.uncertain_writes += 1;
+    // The changes after `index - 1` are those of this entry.
     for change in store.changes_since(index - 1) {
         corruption.uncertain_files.insert(change.name.clone());
         if let ChangeKind::Renamed { from } = &change.kind {
@@ -226,8 +239,10 @@ fn restore(
     while let Some(id) = walk.next_leaf(storage) {
         let hash = ContentHash(id.0);
         // A chunk of file content need not be fed, because the store reads it on demand. `skip`
-        // returns whether this is such a chunk. A list cannot be skipped: the walk normally returns
-        // the chunks in a list, and returns the list itself only if it cannot be read.
+        // returns whether this is such a chunk.
+        //
+        // The walk normally returns the chunks in a list, and not the list itself. So a list
+        // appears here only if it cannot be read, and must be handled below as a missing chunk.
         if !is_list(&id) && restore.skip(hash).map_err(invalid)? {
             continue;
         }
@@ -241,7 +256,8 @@ fn restore(
         }
     }
 
-    // The store can do without lost files and uploads, but not without other parts of its state.
+    // The store can do without lost files and uploads, which `accept_losses` reports. It returns
+    // `None` if other parts of the state are lost, such as locks or settings.
     let corruption = match skipped {
         Some(chunk) => restore.accept_losses().ok_or_else(|| storage.chunk_error(chunk))?,
         None => Corruption::default(),
