@@ -1,11 +1,20 @@
 //! Compares and limits the public access of buckets, and records how that access came about.
 //! Changes of settings, restores and recoveries all use these methods.
 //!
+//! Public access is given by prefixes of *keys*. As in S3, a key is the part of a file name after
+//! `BUCKET/`. The empty prefix `""` matches every key, and so stands for the whole bucket.
+//!
 //! Public access changes in two ways: a client sends a command, or the operator *declares* the
 //! access in the option `buckets` of the servers' configuration. The configuration must not make a
-//! bucket public again after a command has made it private, so *marks* record which of the two made
-//! a change. A mark is an entry in the bucket's [`s3_wording`](BucketSettings::s3_wording), a map
-//! of strings that has no other effect on the store. The names of the marks are a stored format.
+//! bucket public again after a command has made it private. So the bucket has *marks*, which record
+//! who made a change:
+//!
+//! - `DECLARED_PUBLIC`: the configuration made the bucket public.
+//! - `REMOVED` alone: a command made it private, and the configuration must leave it private.
+//! - `REMOVED` with `DECLARED_PRIVATE`: the configuration made it private, and may undo that.
+//!
+//! A mark is an entry in the bucket's [`s3_wording`](BucketSettings::s3_wording), a map of strings
+//! that has no other effect on the store. The names of the marks are a stored format.
 //!
 //! The mark `REMOVED` has a second purpose. A bucket exists only while it has files or settings, so
 //! a bucket that was made private could vanish with its last file, and a restore would then mistake
@@ -33,6 +42,7 @@ pub impl BucketSettings {
     /// `self` must come from a linearizable read. Stale settings may lack the public access that
     /// the change removes, and the mark would then not be set.
     fn with_private_mark(&self, mut change: BucketChange) -> BucketChange {
+        // An invalid change needs no marks, because the store will refuse it.
         let Ok(new) = self.clone().changed(change.clone()) else { return change };
         if new.is_public() {
             for mark in [REMOVED, DECLARED_PRIVATE] {
@@ -76,13 +86,15 @@ pub impl BucketSettings {
     /// Returns the change to apply if the configuration declares the bucket private, or no longer
     /// declares it public.
     fn declare_private(&self) -> BucketChange {
+        // The default settings grant nothing, so this removes all public access.
         let mut change = self.limit_access_to(&BucketSettings::default());
         // An empty value removes the mark.
         change.s3_wording.insert(DECLARED_PUBLIC.to_owned(), String::new());
 
         // `DECLARED_PRIVATE` allows the configuration to make the bucket public again later. Omit
         // that mark if a command has already removed some or all of the access, because the
-        // configuration must never undo a command.
+        // configuration must never undo a command. The configuration always opens the whole bucket,
+        // so if less than that is readable now, a command has limited the access.
         let was_limited_by_command = self.was_declared_public() && !self.lets_everybody_read("");
         if self.is_public() && !was_limited_by_command {
             change.s3_wording.insert(DECLARED_PRIVATE.to_owned(), DELETED.to_owned());
@@ -94,6 +106,7 @@ pub impl BucketSettings {
     fn grants_more_than(&self, others: &BucketSettings) -> bool {
         let reads_more = !self.public_read.iter().all(|prefix| others.lets_everybody_read(prefix));
         let lists_more = !self.public_list.iter().all(|prefix| others.lets_everybody_list(prefix));
+        // With `public_acls`, everybody may read each file whose access control list (ACL) says so.
         let adds_acls = self.public_acls && !others.public_acls;
         // The bucket's own ACL can make all of it listable, without any prefix in `public_list`.
         let adds_full_listing = self.lets_everybody_list("") && !others.lets_everybody_list("");
@@ -127,6 +140,8 @@ pub impl BucketSettings {
 fn common_prefixes(left: &[String], right: &[String]) -> Vec<String> {
     let is_within = |prefix: &String, list: &[String]| list.iter().any(|it| prefix.starts_with(it));
 
+    // If one prefix begins with another, the longer one selects the keys that they have in common.
+    // So take from each list the prefixes that begin with a prefix of the other list.
     let mut common = Vec::from_iter(left.iter().filter(|prefix| is_within(prefix, right)).cloned());
     for prefix in right {
         if is_within(prefix, left) && !is_within(prefix, &common) {

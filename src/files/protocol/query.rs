@@ -1,5 +1,8 @@
 //! The queries that read the store. A query changes nothing, so it does not go through the log: one
 //! server answers it from its own copy, in `store/queries.rs`.
+//!
+//! Queries about the past use the *history*, which is each server's limited record of recent
+//! changes and of earlier versions of files.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -109,6 +112,7 @@ pub enum Query {
         limit: u64,
     },
     /// The sessions with staged uploads that no command has consumed yet; answered with `Uploads`.
+    /// A staged upload is content that a client sends in chunks, ahead of the command that uses it.
     Uploads,
     /// The feature level; answered with `Level`.
     Level,
@@ -164,8 +168,8 @@ pub enum Query {
     Multiparts {
         /// Selects the uploads by their names.
         selection: Selection,
-        /// Also lists the uploads whose name equals the selection's `after`, if their ID is higher
-        /// than this one.
+        /// Where to continue among uploads that have the same name. The page also lists the uploads
+        /// whose name equals the selection's `after`, if their ID is higher than this one.
         after_id: Option<Uuid>,
     },
     /// The parts of an upload; answered with `Parts`.
@@ -286,8 +290,9 @@ pub enum Query {
     /// Makes the asked server verify the older parts of a multipart upload by reading them from its
     /// disk; answered with `Verified`, or refused with `NoSuchPart` if a part is corrupted.
     ///
-    /// A part is *recent*, and is not read, if it arrived after the last pause in the upload and
-    /// the server has not restored the upload from a snapshot, as it does after a restart.
+    /// Reading back every part would slow down all uploads, so the server skips the *recent* parts:
+    /// those that have arrived since the client last paused the upload. If the server has restored
+    /// the upload from a snapshot, as it does after a restart, no part counts as recent.
     VerifyParts {
         /// The upload.
         upload: Multipart,

@@ -29,6 +29,7 @@ pub struct Procedure {
 
 /// Access that was removed, and that neither a restore nor the servers' configuration may grant
 /// again automatically.
+///
 /// Revoked tokens are not recorded here: they stay in the token table, marked as revoked.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -39,7 +40,8 @@ pub enum Revocation {
     /// bucket was deleted or belonged to an earlier cluster.
     PublicAccess(String),
     /// The servers' configuration made the bucket with this name public (`NAME:public` in the
-    /// option `buckets`), and that access was then limited in an earlier cluster.
+    /// option `buckets`), and a command then limited that access in an earlier cluster. The
+    /// configuration must not open the whole bucket again.
     PublicSetting(String),
 }
 

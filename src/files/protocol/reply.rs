@@ -304,6 +304,9 @@ impl Answer {
     /// The refusal, if it was one; [`Refusal::UnknownAnswer`] for anything else.
     pub fn decode(reply: &[u8]) -> Reply {
         match postcard::take_from_bytes::<Reply>(reply) {
+            // A client can have the store remember a refusal by sending a *stand-in*: a command on
+            // a nonexistent file whose name encodes that refusal (see `declined.rs`). Turn the
+            // store's `NoSuchFile` for such a name back into the refusal.
             Ok((reply, [])) => reply.map_err(Refusal::resolve_stand_in),
             _ => Err(Refusal::UnknownAnswer { bytes: reply.len() as u64 }),
         }

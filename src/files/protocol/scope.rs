@@ -72,9 +72,9 @@ impl<'a> Scope<'a> {
         Ok(prefixes.join("\n"))
     }
 
-    /// Gives this token its own namespace of sessions and idempotency keys. Session IDs and keys
-    /// are easy to guess, so a client could otherwise read or forge the stored responses of another
-    /// client.
+    /// Gives the bearer token `owner` its own namespace of sessions and idempotency keys. Session
+    /// IDs and keys are easy to guess, so a client could otherwise read or forge the stored
+    /// responses of another client.
     #[must_use]
     pub fn with_owner(self, owner: TokenId) -> Self {
         Self { owner: Some(owner), ..self }

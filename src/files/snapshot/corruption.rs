@@ -1,5 +1,7 @@
 //! Reports which files and uploads are missing or corrupted in a store that was restored from a
-//! snapshot with lost chunks, so that an operator learns what a salvage costs.
+//! snapshot with lost chunks, so that an operator learns what a salvage costs. A salvage creates a
+//! new cluster from one server's data directory: it restores the snapshot, and replays the log
+//! entries that follow it.
 
 use std::collections::BTreeSet;
 
@@ -50,7 +52,8 @@ pub struct Corruption {
 /// What is missing from a store that was restored only for reading its files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Losses {
-    /// The number of missing files; `None` if the block with the totals is lost, too.
+    /// The number of missing files; `None` if the snapshot's last block, which says how many files
+    /// there should be, is lost too.
     pub files: Option<u64>,
     /// The names of those missing files whose names are known.
     pub names: Vec<FileName>,
@@ -64,8 +67,10 @@ impl Corruption {
     /// Records every file, multipart upload and staged upload of `store` whose content includes a
     /// lost chunk.
     pub fn add_contents(&mut self, store: &FileStore, is_lost: impl Fn(ContentHash) -> bool) {
-        // A content is corrupted if a piece is lost and has no copy in memory. It is also corrupted
-        // if its tail, the bytes after its last piece, is in a lost block and cannot be read.
+        // A content consists of pieces, which are chunks of their own, and a *tail*: the remaining
+        // bytes, which are stored inside a block of the snapshot. The content is corrupted if a
+        // piece is lost and has no copy in memory, or if its tail is in a lost block and cannot be
+        // read. A tail can be intact although other bytes of its block are corrupted.
         let is_corrupted = |content: &Content| {
             let mut pieces = content.pieces_from(0);
             let has_lost_piece =

@@ -3,17 +3,36 @@
 //! the live store continues applying entries. Once all chunks are on disk, the server calls
 //! `mark_durable`, and the live store can drop their bytes from memory.
 //!
-//! A snapshot is a sequence of blocks of records, each followed by the pieces that it describes.
-//! The parent module lists the sections. A large store also emits *lists*: chunks that consist of
-//! the IDs of other chunks, and that form a tree. This file uses these terms:
+//! # The chunks
 //!
-//! - A *content* is the bytes of a file, of a staged upload, or of a part of a multipart upload.
-//! - The *tail* of a content is the bytes after its last piece. It is stored inside a block.
-//! - A *run* is `RUN_PIECES` consecutive pieces of one content, with a block that describes them.
+//! A *content* is the bytes of a file, of a staged upload, or of a part of a multipart upload. It
+//! consists of immutable *pieces*, followed by a short *tail*. Each piece is a chunk of its own.
+//!
+//! Everything else is encoded as records, which are packed into chunks called *blocks*. The record
+//! of a content includes its tail, and its pieces follow the block. The blocks come in sections:
+//! first the files, then the sessions, and so on, as the parent module lists them. For example:
+//!
+//! 1. a block with the records of the files `a` and `b`;
+//! 2. the pieces of `a`, and then those of `b`;
+//! 3. the next block of files.
+//!
+//! # Reusing the previous snapshot
+//!
+//! The *chunk store* holds the chunks of durable snapshots on disk, under their hashes as IDs. For
+//! a chunk that it already has, the snapshot hands out only the ID. To keep most blocks the same
+//! from one snapshot to the next, a block ends at a *boundary*: after an item that is picked by a
+//! hash of its uuid or ID. A block that ends only because it is full, or because no items are left,
+//! might end elsewhere the next time.
+//!
+//! In a large store, even handing out every ID would take too long. So its snapshot also has
+//! *lists*: chunks that consist of the IDs of other chunks, and that form a tree. A *subtree* is a
+//! sequence of chunks for which a single ID in that tree stands. The next snapshot reuses an
+//! unchanged subtree by handing out only that ID. There are three kinds of subtrees:
+//!
 //! - A *group* is several consecutive blocks of files, with the pieces of those files.
-//! - A *subtree* is a run, a group or a block of multipart parts whose chunks are named by a
-//!   single ID. The next snapshot reuses an unchanged subtree by handing out only that ID.
-//! - The *chunk store* holds the chunks of durable snapshots on disk.
+//! - A *run* is `RUN_PIECES` consecutive pieces of one content, after a block that describes them.
+//!   A snapshot without lists has runs too, but cannot reuse one as a whole.
+//! - A block of multipart uploads and their parts, with the pieces of those parts.
 
 use std::any::Any;
 use std::borrow::Cow;
@@ -58,7 +77,8 @@ use crate::tables::upload::{Base, Upload, Uploads};
 /// The ID of a chunk, and its bytes. The bytes are `None` if the chunk store already has them.
 type Chunk = (ContentHash, Option<Bytes>);
 
-/// The groups of the previous snapshot, and the old keys of the files that have changed since.
+/// The groups of the previous snapshot, and the old keys of the files that have changed since. A
+/// `Key` is what files are sorted by: the log index of a file's last change, and its uuid.
 type PreviousFiles = (Vec<Rc<Group>>, Vec<Key>);
 
 /// The state of a store at one moment, for a snapshot; see [`FileStore::freeze`]. It shares all
@@ -69,6 +89,8 @@ pub struct FrozenStore {
     has_begun: bool,
     /// The files that were not written to a block yet.
     files: FilesInOrder,
+    /// The sessions that were not written yet. The following tables and queues likewise lose each
+    /// item once it is written.
     sessions: Sessions,
     uploads: Uploads,
     keys: IdempotencyKeys,
@@ -89,9 +111,9 @@ pub struct FrozenStore {
     level: Option<Record<'static>>,
     /// The record of the limits; `None` at feature levels whose limits cannot change.
     capacity: Option<Record<'static>>,
-    /// How many records of the current session or idempotency client were written. A session or
-    /// client has one record for itself and one for each stored answer. If they do not fit into one
-    /// block, the next block resumes at this position.
+    /// How many records were written for the current session, or for the current client that uses
+    /// idempotency keys. A session or client has one record for itself and one for each stored
+    /// answer. If they do not fit into one block, the next block resumes at this position.
     records_written: usize,
     /// The files, uploads and parts of the last block whose pieces are yet to be handed out.
     pending: VecDeque<PieceSource>,
@@ -99,7 +121,8 @@ pub struct FrozenStore {
     pieces_sent: usize,
     /// The run that is being handed out, and the value of `pieces_sent` at which it ends.
     run: Option<(Rc<Run>, usize)>,
-    /// The checksum of the hashes of all pieces that were handed out.
+    /// The checksum of the hashes of all pieces so far, which goes into the last block. A `Subtree`
+    /// remembers this checksum for its own pieces, so that reusing it need not visit them.
     piece_hashes: PieceHashes,
     /// How many IDs a list has on average, which also determines the size of blocks of files.
     list_length: usize,
@@ -109,19 +132,23 @@ pub struct FrozenStore {
     /// Copies of a file share the same `Run` in memory, so the key is the run's address. The weak
     /// reference keeps that address from being reused.
     sent_runs: BTreeMap<*const Run, (Weak<Run>, Option<Subtree>)>,
-    /// The pieces that were handed out with their bytes, by address. Out-of-order chunks of uploads
-    /// are not included.
+    /// The pieces that were handed out with their bytes, by address. `mark_durable` *evicts* them,
+    /// which drops their bytes from memory. Chunks of a staged upload that arrived out of order
+    /// must stay in memory, and are not included.
     sent_pieces: BTreeMap<*const Piece, Weak<Piece>>,
     /// The blocks of files that were handed out with their bytes.
     sent_blocks: Vec<DurableBlock>,
     /// A queue that is shared with the live store. `mark_durable` moves `sent_blocks` into it, and
     /// the live store then evicts the tails that those blocks hold.
     durable_blocks: DurableBlocks,
+    /// Reads evicted bytes from the chunk store, and knows which chunks are lost to disk
+    /// corruption.
     cache: ChunkCache,
-    /// `Some` if a chunk was lost to disk corruption, or was recovered, since the previous
-    /// snapshot. No subtree of that snapshot is reused then, because a subtree may contain the
-    /// corrupted block. The number counts all such events so far, and `mark_durable` records it as
-    /// saved.
+    /// `Some` if a chunk was lost, or was recovered, since the previous snapshot. No subtree of
+    /// that snapshot is reused then, because a subtree may contain the corrupted block.
+    ///
+    /// The number is the live store's running count of losses and recoveries. `mark_durable`
+    /// reports it back, so that later snapshots reuse subtrees again until the count changes.
     unsaved_losses: Option<u64>,
     /// The totals for the last block; `None` once that was handed out.
     totals: Option<Totals>,
@@ -136,23 +163,26 @@ struct Lists {
     open: Option<OpenSubtree>,
     /// The blocks of parts in the previous snapshot.
     previous_parts: PartBlocks,
-    /// The groups and blocks of this snapshot so far.
+    /// The groups and the reusable blocks of parts in this snapshot so far. `Contents` is meant as
+    /// in "table of contents", and is unrelated to the content of a file.
     contents: Contents,
     /// The live store's record of its latest durable snapshot. `mark_durable` stores `contents` in
     /// it, for the next snapshot to reuse.
     layout: Layout,
-    /// How many file changes `layout` had counted when the store was frozen.
+    /// How many file changes `layout` had counted when the store was frozen. This snapshot includes
+    /// those changes, so `layout` can forget them once the snapshot is durable.
     change_count: u64,
 }
 
 /// A subtree that has begun, and whose chunks are still being handed out.
 #[derive(Debug)]
 enum OpenSubtree {
-    /// A group: the keys of its files so far, and whether the latest block completes it.
+    /// A group: the keys of its files so far, and whether the group is *complete*, which means that
+    /// `add_to_group` has chosen its latest block as its last.
     Files(Vec<Key>, bool),
     /// A block of multipart uploads and parts: the key of its first item, and a weak pointer to
-    /// each item. `None` if the next snapshot cannot reuse the block, because the block ended only
-    /// for lack of space or of further items.
+    /// each item, by which the next snapshot tells whether the item is unchanged. `None` if the
+    /// block did not end at a boundary, so that the next snapshot cannot reuse it.
     Parts(Option<(PartKey, Vec<Weak<dyn Any>>)>),
 }
 
@@ -213,12 +243,14 @@ impl PieceSource {
     }
 
     /// Returns the piece with this number, and whether it is an out-of-order chunk of an upload.
-    /// Such chunks are numbered after the pieces of the content.
+    /// Such chunks wait in `Upload::ahead` for an earlier chunk to arrive, and are numbered after
+    /// the pieces of the content. Returns `None` if there is no such piece.
     fn get(&self, number: usize) -> Option<(Rc<Piece>, bool)> {
         if let Some(piece) = self.content().piece(number) {
             return Some((piece, false));
         }
         let Self::Upload(upload) = self else { return None };
+        // `frozen` returns the number, the total size and the checksum of a content's pieces.
         let (piece_count, ..) = upload.content.frozen();
         let chunk = upload.ahead.values().nth(number - piece_count as usize)?;
         Some((Rc::clone(chunk), true))
@@ -255,6 +287,8 @@ impl BlockBuilder {
                 let content = ContentSummary::of(&part.content, &[]);
                 let hash = part.content.hash_of_pieces();
                 let list = last_list(&part.content);
+                // The hash of a part is valid only for one offset in the final file, so the record
+                // has that offset too.
                 let at = hash.offset();
                 let hash = hash.to_bytes();
                 let records = [
@@ -268,7 +302,9 @@ impl BlockBuilder {
         }
     }
 
-    /// Returns whether this block should end after the item with this ID.
+    /// Returns whether there is a boundary after the item with this ID, so that this block should
+    /// end. The ID is two numbers that are only hashed: the halves of a uuid, or a number paired
+    /// with a constant.
     fn ends_at(&self, id: (u64, u64)) -> bool {
         is_block_boundary(self.bytes.len(), id)
     }
@@ -374,8 +410,9 @@ impl FrozenStore {
                 continue;
             }
 
-            // The pieces that the last block describes come before the next block. The snapshot
-            // ends when no block is left, whereas `next_piece` returns `None` after each content.
+            // The pieces that the last block describes come before the next block. `None` from
+            // `next_block` ends the snapshot. `None` from `next_piece` only means that one content
+            // is finished, so the loop tries again.
             let chunk =
                 if self.pending.is_empty() { Some(self.next_block()?) } else { self.next_piece() };
             let Some((id, bytes)) = chunk else { continue };
@@ -466,6 +503,9 @@ impl FrozenStore {
             piece.evict();
         }
         self.durable_blocks.borrow_mut().extend(self.sent_blocks);
+
+        // Drop the chunks that were cached for writing this snapshot, and the cache's notes on the
+        // pieces that have just been evicted.
         self.cache.clear();
         self.cache.forget_stored_pieces();
 
@@ -477,6 +517,7 @@ impl FrozenStore {
         // Give the live store the subtrees of this snapshot, for the next snapshot to reuse.
         for (run, subtree) in self.sent_runs.into_values() {
             let Some(run) = run.upgrade() else { continue };
+            // A run whose pieces are all evicted can switch to a more compact form in memory.
             run.shrink();
             run.subtree.set(subtree);
         }
@@ -491,7 +532,8 @@ impl FrozenStore {
         let source = self.pending.front()?;
 
         // At the start of a run, refer to its subtree if one exists already. Otherwise begin with
-        // the block that lists the run's pieces.
+        // the block that describes the run's pieces. `Content::run` returns `None` for the last
+        // pieces of a content, which are too few to form a run.
         if self.run.is_none()
             && let Some(run) = source.content().run(self.pieces_sent / RUN_PIECES)
         {
@@ -581,8 +623,9 @@ impl FrozenStore {
     /// Adds the files of a block to the open group, and decides whether that completes the group.
     /// The pieces of the files must already be in `pending`.
     ///
-    /// `may_end` says that the block ended at a boundary which every snapshot would choose, and not
-    /// merely because it was full or the files ran out. Only such a block can complete a group.
+    /// `block` has the keys of the block's files. `may_end` says that the block ended at a
+    /// boundary, and not merely because it was full or the files ran out. Only such a block can
+    /// complete a group.
     fn add_to_group(&mut self, block: &[Key], may_end: bool) {
         let Some(lists) = &mut self.lists else { return };
         let Some((_, last_uuid)) = block.last() else { return };
@@ -603,9 +646,11 @@ impl FrozenStore {
             work += piece_count / RUN_PIECES + piece_count % RUN_PIECES;
         }
 
-        // End the group with the probability `work / work_per_group`, so that groups take about the
-        // same work on average: 514 units with the default list length. A hash of the last uuid
-        // serves as the random number, so every snapshot makes the same decision.
+        // A group is written again when one of its files changes, so all groups should take about
+        // the same work: `work_per_group`, which is 514 units with the default list length. So end
+        // the group with the probability `work / work_per_group`. For example, about one in ten
+        // blocks of 50 small files ends its group. A hash of the last uuid serves as the random
+        // number, so every snapshot makes the same decision.
         let work_per_group = 2 + self.list_length.pow(2) / 8;
         let (high, low) = last_uuid.as_u64_pair();
         let random = checksum::of_words(&[low, high, 1]) % work_per_group as u64;
@@ -643,19 +688,20 @@ impl FrozenStore {
     /// Skips the next files if they are exactly the files of a block that the chunk store has, all
     /// unchanged. Returns the ID of that block.
     ///
-    /// The formats before `TREE_VERSION` have larger blocks. Such a block is still reused until one
-    /// of its files changes, because rewriting all of them after an upgrade would copy the whole
-    /// store.
+    /// `TREE_VERSION` is the format that introduced lists, and the formats before it have larger
+    /// blocks. Such a block is still reused until one of its files changes, because rewriting all
+    /// of them after an upgrade would copy the whole store.
     fn reuse_block(&mut self) -> Option<ContentHash> {
-        // The candidate is the block that holds the tail of the next file.
+        // The candidate is the block that the next file's tail was evicted to. There is none if the
+        // tail is in memory.
         let (_, first) = self.files.peek(0)?;
         let block = Rc::clone(first.content().block()?);
         if self.cache.is_lost(&block.id) {
             return None;
         }
 
-        // Check that the next `block.files` files are all in that block, and have not changed
-        // since.
+        // Check that the next `block.files` files are all in that block, and have not changed since
+        // the block was written. `file.index()` is the log index of a file's last change.
         let is_unchanged = |file: &File| {
             let is_in_block = file.content().block().is_some_and(|it| Rc::ptr_eq(it, &block));
             is_in_block && file.index() <= block.last_change
@@ -668,10 +714,10 @@ impl FrozenStore {
                 return None;
             }
 
-            // The block must end at a boundary that does not depend on the following files.
-            // Otherwise it is rewritten, so that it can take in those files. `is_complete` records
-            // this for the formats before `TREE_VERSION`, and `ends_block` decides it for the later
-            // formats.
+            // Reuse the block only if it ends at a boundary. Otherwise it is rewritten, so that it
+            // can take in the following files. In the formats before `TREE_VERSION`, a boundary
+            // also depends on the size of the block, so `is_complete` has recorded it. In the later
+            // formats, `ends_block` can tell from the last file alone.
             let is_last = place + 1 == block.files;
             if is_last {
                 let ends_at_boundary = block.is_complete
@@ -716,6 +762,8 @@ impl FrozenStore {
             let list = last_list(file.content());
             let hash = file.content().tree_hash_bytes();
             let modified = file.attributes.modified;
+            // `others` is the attributes other than `modified`. `layout` lists the parts, if the
+            // file came from a multipart upload.
             let (others, layout) = file.attributes.encoded();
             let has_pieces = file.content().has_pieces();
 
@@ -787,12 +835,17 @@ impl FrozenStore {
     /// Fills a block with the records of the next staged uploads.
     fn write_uploads(&mut self, block: &mut BlockBuilder) {
         while let Some((key, upload)) = self.uploads.first() {
+            // `onto` is the file that the upload will be appended to, if any, and `base` is the
+            // hash that this file had when the upload began.
             let Base { file: onto, hash: base } = upload.base;
             let tail = upload.content.tail(&self.cache).unwrap_or_default();
             let content = ContentSummary::of(&upload.content, &tail);
             let ahead = upload.ahead.keys().copied().collect();
             let (session, uuid) = key;
             let list = last_list(&upload.content);
+
+            // These values say how far the upload has been hashed, so that a server that restores
+            // it can continue the hash without reading the pieces again.
             let hashed = upload.content.hash_of_pieces();
             let after = upload.hashed_after;
             let at = hashed.offset();
@@ -820,8 +873,8 @@ impl FrozenStore {
             self.pending.push_back(PieceSource::Upload(Rc::clone(upload)));
             self.uploads.pop_first();
 
-            // An upload with `onto` will be appended to that file, and restoring the upload hashes
-            // the end of the file. End the block here, so that restoring it does this only once.
+            // Restoring an upload with `onto` has to hash the end of that file. End the block after
+            // such an upload, so that no block takes more than one of these slow steps to restore.
             if onto.is_some() || block.ends_at(uuid.as_u64_pair()) {
                 return;
             }
@@ -932,6 +985,7 @@ fn needs_lists(store: &FileStore, format: &ListFormat) -> bool {
     let files_and_pieces = files + bytes / CHUNK_BYTES as u64;
     // The threshold is 1024 with the default list length.
     let is_large = files_and_pieces >= format.length.pow(2) as u64 / 4;
+    // The layout starts recording with the first snapshot that has lists.
     is_large || store.files.catalogue.layout.is_recording()
 }
 

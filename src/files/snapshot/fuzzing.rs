@@ -27,7 +27,8 @@ use crate::{
 /// - Bit 0: use arbitrary bytes after a header, instead of valid chunks with some bytes changed.
 /// - Bit 1: forge the *totals*, the counts and the state hash that end a snapshot, so that they
 ///   match what was restored. Otherwise the check of the totals rejects nearly every input.
-/// - Bit 2: use a chunk store, so that pieces are read only when they are needed.
+/// - Bit 2: use a *chunk store*, which keeps the snapshot's chunks as a server's disk does. The
+///   pieces of files are then read only when they are needed.
 pub fn snapshot(data: &[u8]) {
     let Some((mode, bytes)) = data.split_first() else { return };
     let is_arbitrary = mode & 1 != 0;
@@ -85,7 +86,7 @@ fn valid_chunks() -> Vec<Bytes> {
     ask(Command::Append { file: "a".to_owned() }, &[7; 70_000]);
     ask(Command::Rename { file: "b/c".to_owned(), name: "d".to_owned() }, b"");
 
-    // A staged upload, whose second chunk comes after a gap.
+    // A staged upload, whose second chunk comes after a gap: the bytes from 50 to 60 are missing.
     for offset in [0, 60] {
         ask(Command::Stage { upload: Uuid::from_u128(3), offset, onto: None }, &[9; 50]);
     }
@@ -183,11 +184,13 @@ fn restore_from(
         if let Some(Disk(kept)) = disk {
             kept.borrow_mut().insert(id, chunk.clone());
         }
+        // `skip` accepts a piece that the chunk store has by its ID. Other chunks must be fed.
         if !restore.skip(id)? {
             restore.feed(id, chunk)?;
         }
     }
     if forge_totals {
+        // Replace the snapshot's totals with those of what was restored.
         restore.set_valid_end();
     }
     restore.finish(INDEX)
@@ -220,9 +223,10 @@ fn check_usable(mut store: FileStore, is_forged: bool, disk: Option<&Disk>) {
     // The store's own snapshot must restore to the same state, without any forging.
     let forge_totals = false;
     match restore_from(&chunks(&store, disk), forge_totals, disk) {
-        // A restore detects a wrong hash of a part only through the totals. With forged totals, the
-        // first restore accepts the wrong hash. The upload was then completed above, so this second
-        // restore finds a file whose hash does not match its content.
+        // One failure is legitimate. The fuzzer may have changed the hash of a part of a multipart
+        // upload. Only the totals reveal that, so a restore with forged totals accepts it. The
+        // upload was then completed above, and its file's hash was built from the wrong one. This
+        // second restore therefore finds a file whose hash does not match its content.
         Err(error) if is_forged && error.to_string().contains("not have the expected hash") => {}
         restored => {
             assert_eq!(restored.expect("it is a sound snapshot").state_hash(), store.state_hash());

@@ -1,20 +1,21 @@
 //! Writes the whole store as a sequence of chunks, and restores it from them.
 //!
-//! A chunk is either a *block* of records or plain content: a piece of a file or of an upload. The
-//! sequence is
+//! The content of a file or of an upload consists of immutable *pieces*, followed by a *tail* of up
+//! to 64 KiB. A chunk is either one piece, or a *block* of records that describe files, sessions
+//! and the other items of the store. A chunk's ID is its hash. The sequence is
 //!
 //! 1. a block with the version of the format;
 //! 2. blocks of files, ordered by their last change (`order.rs`), each followed by the pieces of
-//!    its files. The *tail* of a file, up to 64 KiB after its last piece, is inside the block. In
-//!    a large file, each *run* of 1024 pieces is preceded by a block that describes the run;
+//!    its files. The tails are inside the block. In a large file, each *run* of 1024 pieces is
+//!    preceded by a block that describes the run;
 //! 3. blocks of sessions, with the responses that are stored for them;
 //! 4. blocks of staged uploads, each followed by their pieces and their out-of-order chunks;
 //! 5. blocks of clients that use idempotency keys, with the responses that are stored for them;
 //! 6. blocks of locks;
 //! 7. blocks of multipart uploads and their parts, each followed by the pieces of the parts;
 //! 8. blocks of access keys, of the settings of buckets, and of tokens, procedures and revocations;
-//! 9. a block with the feature level, the limits, the totals, the checksum of the state, and a
-//!    checksum of the hashes of all pieces.
+//! 9. a block with the feature level, the limits, the numbers of files and other items, the
+//!    checksum of the state, and a checksum of the hashes of all pieces.
 //!
 //! # Reusing the previous snapshot
 //!
@@ -23,10 +24,15 @@
 //! therefore changes only the block that it leaves, the last block, and perhaps a piece. All other
 //! chunks are the same as in the previous snapshot.
 //!
-//! The *chunk store* holds the chunks of durable snapshots on disk. If it supports lists of chunks,
-//! a large store arranges the same sequence in a tree of lists (`tree.rs`). A snapshot then skips
-//! unchanged data without visiting it, because a single ID names each group of files
-//! (`tables/layout.rs`), each run of pieces and each block of parts (`parts.rs`).
+//! The *chunk store* holds the chunks of durable snapshots on disk. It may support *lists*, which
+//! are chunks that consist of the IDs of other chunks. A large store then arranges the sequence in
+//! a tree of lists (`tree.rs`), so that a single ID stands for each of these:
+//!
+//! - a *group* of consecutive blocks of files, with their pieces (`tables/layout.rs`);
+//! - a run of pieces;
+//! - a block of multipart uploads, with its pieces (`parts.rs`).
+//!
+//! If one of them is unchanged, the next snapshot repeats its ID, and does not visit its data.
 //!
 //! # Verification
 //!
@@ -42,7 +48,8 @@
 //!
 //! # Versions of the format
 //!
-//! The feature level of the store determines which version it writes.
+//! The feature level of the store determines which version it writes. Versions 1 and 2 are still
+//! read, but never written.
 //!
 //! | feature level | version | what the version adds |
 //! |---|---|---|
@@ -97,10 +104,12 @@ impl FileStore {
         FrozenStore::new(self, None)
     }
 
-    /// Evicts from memory the file tails in one block of a snapshot that [is
-    /// durable](FrozenStore::mark_durable). Returns whether there may be more to do. The eviction
-    /// must finish before the next snapshot is taken, because that snapshot may replace the chunks
-    /// that are read here.
+    /// Takes one block of a snapshot that [is durable](FrozenStore::mark_durable), and drops the
+    /// tails of its files from memory. From then on, they are read from that block. Returns whether
+    /// there may be more to do.
+    ///
+    /// The eviction must finish before the next snapshot is taken, because that snapshot may
+    /// replace the chunks that are read here.
     pub fn evict_next_block(&mut self) -> bool {
         let Some(block) = self.durable_blocks.borrow_mut().pop_front() else { return false };
         let Files { catalogue, cache, .. } = &mut self.files;
@@ -124,6 +133,7 @@ impl FileStore {
         let mut empty = Self::new(self.first_limits.clone()).with_history(history_limits);
         empty.files.cache = self.files.cache.clone();
         empty.files.max_rehash = self.files.max_rehash;
+        // Pass the current files too, which may still have a tail that the snapshot has lost.
         Restore::new(empty, self.files.catalogue.files().clone())
     }
 }

@@ -1,8 +1,9 @@
 //! The order of files in a snapshot: by the log index of their last change, then by uuid.
 //!
-//! This order puts new and changed files into the last blocks, so the earlier blocks can be reused.
-//! If files were ordered by uuid alone, a few thousand new files would change every block. Blocks
-//! hold the contents of small files, so each snapshot would write all of those again.
+//! A snapshot stores its files in chunks called *blocks*. This order puts new and changed files
+//! into the last blocks, so the earlier blocks can be reused. If files were ordered by uuid alone,
+//! a few thousand new files would change every block. Blocks hold the contents of small files, so
+//! each snapshot would write all of those again.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque, btree_map};
@@ -17,8 +18,8 @@ use crate::tables::shards::Shards;
 /// How many files are sorted in one step.
 const SORT_STEP: usize = 4096;
 
-/// A sorted run of the merge sort, in descending order, so that `pop` returns the next file. It is
-/// unrelated to a run of pieces.
+/// A sorted run of the merge sort: files with their sort keys, in descending order, so that `pop`
+/// returns the next file. It is unrelated to what the other snapshot modules call a run of pieces.
 type Run = Vec<(Key, Rc<File>)>;
 
 /// Yields the files in snapshot order. It uses an incremental merge sort, so that no step takes
@@ -27,11 +28,13 @@ type Run = Vec<(Key, Rc<File>)>;
 /// 1. `sort_some` sorts up to `SORT_STEP` files at a time into a run.
 /// 2. `peek` merges the runs on demand.
 ///
-/// The previous snapshot may have recorded its *groups*: consecutive ranges of the files, in sorted
-/// order. Then the first phase sorts only the files that have changed since. In the second phase,
-/// an unchanged group can be skipped as a whole (`skip_group`), and any other group becomes a run.
+/// The previous snapshot of a large store saves most of this work. It has divided its sorted files
+/// into consecutive *groups*, and the first phase then sorts only the files that have changed
+/// since. In the second phase, `skip_group` skips an unchanged group as a whole, so that the
+/// snapshot can reuse the group's chunks. `peek` turns any other group into a run.
 #[derive(Debug)]
 pub(super) struct FilesInOrder {
+    /// All files of the snapshot, by uuid.
     files: Shards,
     unsorted: Unsorted,
     /// The previous snapshot's groups that have not been skipped or turned into runs yet, each with
@@ -95,7 +98,8 @@ impl FilesInOrder {
             Unsorted::Changed(changes) => {
                 let step_start = changes.len().saturating_sub(SORT_STEP);
                 for old_key in changes.drain(step_start..) {
-                    // The group that had the file before the change cannot be skipped.
+                    // The group that had the file before the change cannot be skipped. A new file
+                    // was in no group: its old key has the index `u64::MAX`, so none is found.
                     let place = self.groups.partition_point(|(group, _)| group.last < old_key);
                     if let Some((_, has_changed)) = self.groups.get_mut(place) {
                         *has_changed = true;
@@ -114,18 +118,20 @@ impl FilesInOrder {
         }
 
         run.sort_unstable_by_key(|(key, _)| Reverse(*key));
+        // A file that has changed several times was added once for each change.
         run.dedup_by_key(|(key, _)| *key);
         run.shrink_to_fit();
         self.add_run(run);
         !matches!(self.unsorted, Unsorted::Nothing)
     }
 
-    /// If the next files are exactly an unchanged group that the previous snapshot stored as a
-    /// reusable subtree, skips them and returns the group.
+    /// If the next files are exactly an unchanged group that can be reused, skips them and returns
+    /// the group. A reusable group has a `subtree`, a single ID that stands for all its chunks.
     pub(super) fn skip_group(&mut self) -> Option<Rc<Group>> {
         while self.sort_some() {}
         let (group, has_changed) = self.groups.front()?;
-        // The group is next if no file that was merged or is in a run comes before its end.
+        // The group is next only if no other file must come before its last file. So no merged file
+        // may be waiting, and all runs must begin after the group.
         let is_next = self.merged.is_empty() && self.next_key().is_none_or(|key| key > group.last);
         if !is_next || *has_changed || group.subtree.is_none() {
             return None;
@@ -138,7 +144,9 @@ impl FilesInOrder {
     pub(super) fn peek(&mut self, place: usize) -> Option<(Uuid, Rc<File>)> {
         while self.sort_some() {}
         while self.merged.len() <= place {
-            // Load every group that may hold a file before the smallest key of the runs.
+            // The smallest key in the runs is certain to be next only if it is at most
+            // `last_group_end`, because the remaining groups have only higher keys. Until that is
+            // the case, turn further groups into runs.
             while self.next_key().is_none_or(|key| Some(key) > self.last_group_end)
                 && let Some((group, _)) = self.groups.pop_front()
             {
@@ -175,6 +183,8 @@ impl FilesInOrder {
         let files = group.files.iter().rev();
         let mut run: Run =
             files.filter_map(|uuid| Some(with_key(*uuid, self.files.get(*uuid)?))).collect();
+        // A changed file has a new key outside the group's range. `sort_some` has sorted it
+        // already.
         run.retain(|(key, _)| Some(*key) > self.last_group_end && *key <= group.last);
         run.sort_by_key(|(key, _)| Reverse(*key));
         self.last_group_end = Some(group.last);

@@ -1,8 +1,9 @@
 //! Lists the open multipart uploads and their parts for a snapshot, and tells which of them are
 //! unchanged since the previous snapshot.
 //!
-//! The uploads may hold a TiB, of which only a part or two are new. So a snapshot reuses each block
-//! of the previous snapshot (a `PartBlock`) whose uploads and parts are all unchanged.
+//! The uploads may hold a TiB, of which only a part or two are new. A snapshot describes the
+//! uploads and parts in chunks called *blocks*, and remembers the items of each in a `PartBlock`.
+//! The next snapshot reuses each block whose items are all unchanged.
 
 use std::any::Any;
 use std::collections::VecDeque;

@@ -1,8 +1,14 @@
 //! Inspects single blocks of a snapshot without restoring it. The archive uses this to learn which
 //! files and pieces a block describes.
 //!
-//! The content of a file or upload is a sequence of pieces, followed by a *tail* that is stored
-//! inside the block. A *run* is `RUN_PIECES` consecutive pieces, and has a block of its own.
+//! A *block* is a chunk of records that describe files, uploads or other items. The content of a
+//! file or upload is a sequence of *pieces*, which follow the block as chunks of their own, and a
+//! *tail*, which is stored inside the block.
+//!
+//! The length and the checksum of each piece are in a `Pieces` record. A very large content has too
+//! many pieces for one block, so each *run* of `RUN_PIECES` consecutive pieces is described by a
+//! block of its own. A content with 2500 pieces, for example, has two runs of 1024, and the block
+//! with its own record describes only the last 452 pieces.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +28,8 @@ pub struct DescribedPieces {
 }
 
 /// Returns the pieces that a block describes, for each content of at least `large` bytes. Returns
-/// `None` if there are no such pieces, or if the chunk is not a block.
+/// `None` if there are no such pieces, or if the chunk is not a block. The block of a run does not
+/// have the size of its content, which always counts as large.
 pub fn pieces_of_large_contents(block: &[u8], large: u64) -> Option<DescribedPieces> {
     // The size of the content that the next `Pieces` record belongs to. It stays `None` in the
     // block of a run, which has no other record.
@@ -37,6 +44,7 @@ pub fn pieces_of_large_contents(block: &[u8], large: u64) -> Option<DescribedPie
                 let list = PieceSummary::read_list(list)?;
                 let piece_count = list.len();
                 // The block of a run does not say whether its content ends with the run.
+                // Therefore no piece of a run is marked as the last.
                 let is_run = size.is_none();
                 for (piece, number) in list.zip(1..) {
                     let is_last = !is_run && piece_count == number;
@@ -53,8 +61,8 @@ pub fn pieces_of_large_contents(block: &[u8], large: u64) -> Option<DescribedPie
     Some(DescribedPieces { is_run: size.is_none(), pieces })
 }
 
-/// Returns the names in a block of files, and the number of chunks between it and the next block.
-/// Returns `None` for any other chunk.
+/// Returns the names in a block of files, and the number of chunks that follow the block and belong
+/// to those files. Returns `None` for any other chunk.
 pub fn files_of_block(block: &[u8]) -> Option<(Vec<FileName>, u64)> {
     let mut names = Vec::new();
     let mut chunks = 0_u64;

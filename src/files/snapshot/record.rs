@@ -50,8 +50,8 @@ pub(super) const VERSION: u32 = 7;
 /// The maximum size of a block or a piece, in bytes.
 pub(super) const MAX_CHUNK: usize = MAX_DATA;
 
-/// The average number of items in a block of sessions, uploads or the like. Before
-/// [`TREE_VERSION`], it also applies to blocks of files.
+/// The average number of items in a block of sessions, uploads or the like. In the versions of the
+/// format before [`TREE_VERSION`], it also applies to blocks of files.
 const BLOCK_ITEMS: u64 = 256;
 
 /// Once a block has this many bytes, it ends after `LARGE_BLOCK_ITEMS` more items on average,
@@ -62,7 +62,8 @@ const BLOCK_ITEMS: u64 = 256;
 const LARGE_BLOCK_BYTES: usize = 32 << 10;
 const LARGE_BLOCK_ITEMS: u64 = 4;
 
-/// From this version on, blocks of files are smaller, and a snapshot may have lists of chunks.
+/// From this version on, blocks of files are smaller, and a snapshot may have *lists*: chunks that
+/// consist of the IDs of other chunks, and that form a tree (see `tree.rs`).
 pub(super) const TREE_VERSION: u32 = 5;
 
 /// From `TREE_VERSION` on, the average size of a block of files is this many bytes times the
@@ -126,6 +127,7 @@ pub(super) enum Record<'a> {
     /// A stored answer of the preceding `Client`.
     KeyedReply {
         serial: u64,
+        /// Identifies the request, so that the use of its key for another request is detected.
         fingerprint: u64,
         #[serde(serialize_with = "raw")]
         reply: &'a [u8],
@@ -136,8 +138,9 @@ pub(super) enum Record<'a> {
         /// A list of [`PieceSummary`].
         #[serde(serialize_with = "raw")]
         list: &'a [u8],
-        /// The `TreeHash` of all pieces of a file. Empty for an upload, for a part, and for a file
-        /// that consists of one piece or whose hash is unknown.
+        /// The `TreeHash` of all pieces of a file, which is their blake3 hash in a form that an
+        /// append can continue. Empty for an upload, for a part, and for a file that consists of
+        /// one piece or whose hash is unknown.
         #[serde(serialize_with = "raw")]
         hash: &'a [u8],
     },
@@ -199,7 +202,9 @@ pub(super) enum Record<'a> {
     /// The progress of hashing the preceding `Upload`, if that upload has pieces. Without this
     /// record, a server that restores the upload would have to read all its pieces.
     UploadHash {
-        /// The hash of the content that the upload was assumed to follow when it was hashed.
+        /// An upload's hash continues the hash of the file that it will be appended to. This is the
+        /// hash that was continued. It differs from `Upload::base` if the upload was hashed again
+        /// because that file had changed.
         after: ContentHash,
         /// How many pieces of the upload are hashed.
         pieces: u64,
@@ -310,6 +315,7 @@ impl Record<'_> {
 }
 
 impl Totals {
+    /// Returns the totals that `store` would have with these staged uploads and sessions.
     pub(super) fn of(store: &FileStore, uploads: &Uploads, sessions: &Sessions) -> Self {
         Self {
             files: store.files.catalogue.len() as u64,
@@ -336,8 +342,8 @@ impl Totals {
     }
 }
 
-/// What a `Pieces` record says about one piece. The piece's hash is not included, because the
-/// snapshot's list of chunks has it.
+/// What a `Pieces` record says about one piece. The piece's hash is not included, because it is the
+/// ID of the piece's chunk, which a restore gets anyway.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct PieceSummary {
     pub(super) length: usize,
@@ -381,7 +387,8 @@ impl PieceSummary {
 
 impl PieceHashes {
     /// Adds the hash of one more piece to the checksum. The formula depends on the `version` of the
-    /// snapshot's format.
+    /// snapshot's format. From `TREE_VERSION` on, the checksums of two sequences of pieces can be
+    /// combined with `extend`, so that a snapshot can reuse pieces without visiting them.
     pub(super) fn add(&mut self, ContentHash(hash): &ContentHash, version: u32) {
         let checksum = checksum::of(hash);
         if version < TREE_VERSION {
@@ -442,7 +449,8 @@ pub fn begins_snapshot(chunk: &[u8]) -> bool {
     matches!(records(chunk).next(), Some(Ok((Record::Header { magic: MAGIC, .. }, _))))
 }
 
-/// Returns whether a block of this size ends after the item with this uuid or ID.
+/// Returns whether a block of this size ends after the item with this uuid or ID. The hash of one
+/// in `average_items` IDs is a multiple of that number, which gives blocks that average length.
 pub(super) fn is_block_boundary(bytes: usize, (high, low): (u64, u64)) -> bool {
     let average_items = if bytes < LARGE_BLOCK_BYTES { BLOCK_ITEMS } else { LARGE_BLOCK_ITEMS };
     checksum::of_words(&[high, low]).is_multiple_of(average_items)
@@ -452,7 +460,9 @@ pub(super) fn is_block_boundary(bytes: usize, (high, low): (u64, u64)) -> bool {
 /// records are, the more likely the block ends. The decision does not depend on the preceding
 /// files, so a file that leaves one block changes no other block.
 pub(super) fn ends_block(uuid: Uuid, file: &File, list_length: usize) -> bool {
-    // Estimate the size of the file's records.
+    // Estimate the size of the file's records. They have the file's metadata, its tail, and a
+    // summary of each piece that is not in a run. `frozen` returns the number, the total size and
+    // the checksum of the pieces.
     let (piece_count, piece_bytes, _) = file.content().frozen();
     let tail_bytes = (file.size() - piece_bytes) as usize;
     let summary_bytes = piece_count as usize % RUN_PIECES * PieceSummary::BYTES;
@@ -460,8 +470,9 @@ pub(super) fn ends_block(uuid: Uuid, file: &File, list_length: usize) -> bool {
     let record_bytes = metadata_bytes + tail_bytes + summary_bytes;
 
     // End the block with the probability `record_bytes / average_block_bytes`, with a hash of the
-    // uuid as the random number. The store keeps some memory for each block, so cap the probability
-    // at one half, which gives a block at least two files on average.
+    // uuid as the random number. For example, if blocks should have 4096 bytes, one in 32 files
+    // with 128 bytes of records ends its block. The store keeps some memory for each block, so cap
+    // the probability at one half, which gives a block at least two files on average.
     let average_block_bytes = BLOCK_BYTES_PER_ID * list_length;
     let weight = record_bytes.min(average_block_bytes / 2) as u64;
     let (high, low) = uuid.as_u64_pair();
@@ -478,10 +489,12 @@ pub(super) fn durable_block(
     last: Uuid,
     version: u32,
 ) -> DurableBlock {
-    // `is_complete` says that the block ended at a boundary, which makes it reusable. Only formats
-    // 3 and 4 set the flag. The blocks of earlier formats order their files differently, and are
-    // never reused. From `TREE_VERSION` on, `ends_block` can tell the same from the last file
-    // alone.
+    // A block is reusable only if it ended at a boundary, and not because it was full or the files
+    // ran out. `is_complete` records that, but only for formats 3 and 4:
+    //
+    // - The blocks of formats 1 and 2 order their files differently, and are never reused.
+    // - From `TREE_VERSION` on, no flag is needed, because `ends_block` can tell from the last
+    //   file.
     let is_complete =
         (3..TREE_VERSION).contains(&version) && is_block_boundary(bytes.len(), last.as_u64_pair());
     DurableBlock { id, files, last_change, version, is_complete }

@@ -2,18 +2,20 @@
 //! leader. It checks the order of the records and the final checksums, and refuses a snapshot that
 //! is inconsistent.
 //!
-//! The parent module describes the order of the chunks. A block describes several *contents*:
-//! files, staged uploads or multipart parts. It holds the *tail* of each content, which is the
-//! bytes after the last piece, and the pieces follow as separate chunks. A content is *pending*
-//! until all its pieces have arrived.
+//! The parent module describes the order of the chunks. A *block* is a chunk of records, and
+//! describes several *contents*: files, staged uploads or multipart parts. It holds the *tail* of
+//! each content, which is the bytes after the last piece, and the pieces follow as separate chunks.
+//! A content is *pending* until all its pieces have arrived.
 //!
 //! The block also *announces* the length and the checksum of each piece. If the *chunk store*,
 //! which holds snapshot chunks on disk, already has a piece, the restore can therefore skip it
 //! without reading it. In a large content, each *run* of 1024 pieces is announced by a separate
 //! block, which directly precedes the run.
 //!
-//! A salvage can continue without lost chunks (`skip_lost`). The restore then records what is
-//! missing, instead of refusing the snapshot.
+//! A salvage, or a reader of the archive, can continue without a *lost* block, one that cannot be
+//! read (`skip_lost`). The restore then records what is missing, instead of refusing the snapshot.
+//! It no longer knows how many pieces follow that block, so it ignores all chunks up to the next
+//! one that decodes as a block.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -76,14 +78,15 @@ pub struct Restore {
     shared_attributes: SharedAttributes,
     /// The checksum of the hashes of all pieces so far.
     piece_hashes: PieceHashes,
-    /// Whether pieces were skipped, and the `PieceHashes` record has not confirmed their hashes
-    /// yet.
+    /// Whether pieces were skipped whose IDs are not confirmed yet. A skipped piece is not read, so
+    /// only the `PieceHashes` record in the last block shows whether it was the right piece.
     has_unconfirmed: bool,
-    /// Whether chunks were [lost](Self::skip_lost): the next ones may be pieces of unknown files.
+    /// Whether any chunk was [lost](Self::skip_lost). Later chunks may then be pieces of files
+    /// whose records are lost.
     has_lost: bool,
-    /// Whether a chunk was lost since the last record, and that record comes before the section of
-    /// the locks. The lost chunk may then have held idempotency keys, which directly precede the
-    /// locks.
+    /// Whether a gap of lost chunks has begun since the last record, early enough to include
+    /// records of *clients*, which hold the idempotency keys. The section of the clients ends where
+    /// the locks begin. The next record shows where the gap ends; see `add_record`.
     is_in_gap_before_clients: bool,
     /// How many locks were read, including those of files that were lost.
     locks: u64,
@@ -93,23 +96,26 @@ pub struct Restore {
     lacks_settings: bool,
     /// What else is known to be missing.
     corruption: Corruption,
-    /// The totals from the snapshot's `End` record, once that was read.
+    /// The *totals* from the snapshot's `End` record, once that was read: the numbers of files,
+    /// sessions and staged uploads, and the state hash, which the restored store must match.
     end: Option<Totals>,
 }
 
 /// The position of a record in a snapshot. Positions must increase strictly from record to record.
+/// The derived `Ord` checks this, because the variants are in the order of the snapshot's sections,
+/// and their fields are what each section is sorted by.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Position {
     Start,
     Header,
     /// A file, and the log index of its last change; 0 in the formats that order by uuid alone.
     File(u64, Uuid),
-    /// A session, or an answer that is stored for it.
+    /// A session, or its stored answer with this serial number.
     Session(u64, Option<u64>),
     Upload(UploadKey),
-    /// A client that uses idempotency keys, or an answer that is stored for it.
+    /// A client that uses idempotency keys, or its stored answer with this serial number.
     Client(u64, Option<u64>),
-    /// A lock, by the index of its token.
+    /// A lock, by the log index in its fencing token.
     Lock(u64),
     /// A multipart upload, or one of its parts.
     Multipart(Uuid, Option<u32>),
@@ -162,7 +168,8 @@ pub enum RestoreError {
 #[derive(Debug)]
 struct PendingContent {
     owner: ContentOwner,
-    /// The expected number, total size and checksum of its pieces, as in `Content::frozen`.
+    /// The expected number, total size and checksum of its pieces. `Content::frozen` returns the
+    /// same three values for the pieces that have arrived.
     expected: (u64, u64, u64),
     /// The offsets of an upload's out-of-order chunks that have not arrived yet. These chunks
     /// follow the upload's pieces.
@@ -171,7 +178,10 @@ struct PendingContent {
     announced: Option<AnnouncedPieces>,
 }
 
-/// The summaries of the pieces that have not arrived yet.
+/// The length and the checksum of each announced piece that has not arrived yet.
+///
+/// For example, a content with 2500 pieces has two runs of 1024, and 452 pieces after them. `last`
+/// has those 452 from the start, and `next` is filled twice, by the block before each run.
 #[derive(Debug)]
 struct AnnouncedPieces {
     /// The pieces of the current run, from the separate block that lists them.
@@ -212,6 +222,7 @@ impl Position {
         let place = match (record, *self) {
             (Record::Header { magic: MAGIC, .. }, Self::Start) => Self::Header,
             (_, Self::Start) => return Err("it is not the first chunk of a snapshot"),
+            // A second header fails the check of the order below.
             (Record::Header { .. }, _) => Self::Header,
             (Record::File { uuid, .. }, _) if version < 3 => Self::File(0, *uuid),
             (Record::File { uuid, index, .. }, _) => Self::File(*index, *uuid),
@@ -229,6 +240,7 @@ impl Position {
             }
             (Record::LostTail(_), Self::File(..)) => return Ok(()),
             (Record::LostTail(_), _) => return Err(NO_FILE),
+            // The records above may occur in any version of the format, but not all those below.
             _ if version < record.since() => return Err("it has a record of a later format"),
             (Record::Attributes { .. } | Record::Stamp { .. }, Self::File(..))
             | (Record::Pieces { .. } | Record::UploadHash { .. }, _) => return Ok(()),
@@ -247,6 +259,7 @@ impl Position {
             (Record::SettingsCount(_), _) => Self::SettingsCount,
             (Record::Lock(lock), _) => Self::Lock(lock.info.token.index()),
             (Record::Level { .. }, _) => Self::Level,
+            // Locks need a feature level, so a `Level` record must come between them and the end.
             (Record::PieceHashes { .. } | Record::End(_), Self::Lock(_)) => {
                 return Err("it has locks, and no feature level");
             }
@@ -309,6 +322,7 @@ impl PendingContent {
             ContentOwner::File(_, file, _) => pieces > 1 || file.size() > 0,
             ContentOwner::Upload(..) | ContentOwner::Part(..) => false,
         };
+        // If a file needs the hash and the record has none, the file's hash is unknown.
         let hash = if hash.is_empty() {
             needs_hash.then(TreeHash::unknown)
         } else if needs_hash {
@@ -320,14 +334,14 @@ impl PendingContent {
         Ok(())
     }
 
-    /// Returns whether the next chunk must be a block that lists pieces, rather than a piece.
+    /// Returns whether the next chunk must be the block that announces a run, rather than a piece.
     fn awaits_list(&self) -> bool {
         let (received, ..) = self.content().frozen();
         let (expected, ..) = self.expected;
         let Some(announced) = &self.announced else { return false };
 
-        // A list is due if the current run is used up, and more pieces are missing than those after
-        // the last run.
+        // Such a block is due if the current run is used up, and another run remains. That is the
+        // case if the pieces in `last` are not enough to complete the content.
         announced.next.is_empty() && received + (announced.last.len() as u64) < expected
     }
 
@@ -363,11 +377,12 @@ impl PendingContent {
     /// added.
     fn skip(&mut self, id: ContentHash) -> Result<bool, Fault> {
         // Only pieces can be skipped. If all pieces have arrived, the chunk is an out-of-order
-        // chunk of an upload, which must stay in memory. A block that lists pieces must be read,
-        // too.
+        // chunk of an upload, which must stay in memory. The block that announces a run must be
+        // read, too.
         if self.is_complete()? || self.awaits_list() {
             return Ok(false);
         }
+        // Version 1 of the format announces nothing, so its pieces must be read.
         let Some(PieceSummary { length, checksum }) = self.next_announced() else {
             return Ok(false);
         };
@@ -392,6 +407,8 @@ impl PendingContent {
                 return Err("it is not the expected piece");
             }
             self.content_mut().restore_piece(id, piece.clone(), cache);
+            // If this piece completes a run that an earlier content has too, keep only one copy of
+            // the run in memory.
             self.content_mut().share_last_run(shared);
             return Ok(());
         }
@@ -489,7 +506,9 @@ impl Restore {
             return Ok(());
         }
 
-        // The chunk is a block. Add its records, and note whether it is a block of files.
+        // The chunk is a block. Add its records, and note whether it is a block of files. For such
+        // a block, the store remembers the number of files and the log index of their latest
+        // change, so that a later snapshot can tell whether the block is unchanged.
         let mut only_files = true;
         let mut file_count = 0;
         let mut last_change = 0;
@@ -538,9 +557,10 @@ impl Restore {
             totals_match = true;
         }
 
-        // A store whose feature level is too low for this format would put records into its next
-        // snapshot that the older format does not allow. Tolerate this after a loss, because the
-        // lost chunk may have held the record of the feature level.
+        // The feature level determines which format a store writes, so it must be high enough for
+        // the format that was just read. Otherwise the next snapshot would have an older format,
+        // but still contain records that only the newer one allows. Tolerate a low level after a
+        // loss, because the lost chunk may have held the record of the feature level.
         let is_level_too_low =
             self.version >= 5 && self.store.level.snapshot_format() < self.version;
         if !totals_match || self.has_unconfirmed || (is_level_too_low && !self.has_lost) {
@@ -548,8 +568,11 @@ impl Restore {
         }
 
         let mut store = self.store;
+        // Compact the map of file names, to save memory.
         store.files.catalogue.pack();
+        // Adding the locks has marked them as changed by the current log entry, but there is none.
         store.files.locks.clear_touched();
+        // Start an empty history of changes at the snapshot's index.
         store.advance_applied(index);
         let limits = store.history.limits().clone();
         Ok(store.with_history(limits))
@@ -585,8 +608,9 @@ impl Restore {
         self.last.advance(&record, self.version)?;
 
         // The totals do not count the clients with idempotency keys, so they cannot show that some
-        // are missing. Assume so if the lost chunks overlap the section of the clients: the gap
-        // began before the end of that section, and this record is in the section or after it.
+        // are missing. Assume that some are if a gap of lost chunks overlaps the section of the
+        // clients. The flag says that the gap began before the end of that section. This record
+        // ends the gap, so the two overlap unless this record still comes before the section.
         if self.is_in_gap_before_clients {
             self.is_in_gap_before_clients = false;
             self.corruption.may_lack_keys |= self.last >= Position::Client(0, None);
@@ -687,7 +711,8 @@ impl Restore {
     }
 
     /// Creates a staged upload that has no content yet. If it will be appended to the file `onto`,
-    /// its hash continues that file's hash.
+    /// its hash continues that file's current hash. `base` is the hash that the file had when the
+    /// upload began.
     fn empty_upload(&self, onto: Option<Uuid>, base: ContentHash) -> Upload {
         let Files { catalogue, cache, .. } = &self.store.files;
         let base_file = onto.and_then(|uuid| catalogue.get(uuid));
@@ -696,7 +721,12 @@ impl Restore {
         Upload::resume(base, empty_content.unwrap_or_default())
     }
 
-    /// Applies an `UploadHash` record to the staged upload whose record precedes it.
+    /// Applies an `UploadHash` record to the staged upload whose record precedes it. The record
+    /// says how far the upload was hashed:
+    ///
+    /// - `hash` covers the first `pieces` pieces.
+    /// - It stands for `size` bytes, from the file offset `at` on.
+    /// - It continues `after`, the hash of the content that the upload is to be appended to.
     fn take_upload_hash(
         &mut self,
         after: ContentHash,
@@ -721,13 +751,15 @@ impl Restore {
         Ok(())
     }
 
-    /// Applies a `Level` record. `locks` is the number of locks that the snapshot should have.
+    /// Applies a `Level` record. `locks` is the number of locks that the snapshot should have, and
+    /// `ages` is the leader's last report on how much of their TTLs has elapsed.
     fn take_level(
         &mut self,
         level: FeatureLevel,
         locks: u64,
         ages: Vec<(u64, u64)>,
     ) -> Result<(), Fault> {
+        // A store at the first feature level, the only one below `LOCKS`, writes no such record.
         if !(FeatureLevel::LOCKS..=FeatureLevel::NEWEST).contains(&level) {
             return Err("it has an unknown feature level");
         }
@@ -738,6 +770,7 @@ impl Restore {
     }
 
     /// Checks a part of the multipart upload `upload`, and queues it until its pieces have arrived.
+    /// `hash` is the part's hash, which was computed for the offset `at` in the final file.
     fn take_part(
         &mut self,
         upload: Uuid,
@@ -747,9 +780,11 @@ impl Restore {
         content: &ContentSummary<'_>,
     ) -> Result<(), Fault> {
         let hash = decode_partial_hash(at, content.bytes, hash);
+        // A part never has a tail, so its pieces must add up to its size.
         let has_right_size = content.tail.is_empty() && content.bytes == info.size;
         let hash = hash.filter(|_| has_right_size);
         let hash = hash.ok_or("it has a part with a wrong size")?;
+        // The pieces are not hashed as they arrive. `complete_pending` sets the recorded hash.
         let part = Part { info, content: Content::without_hash() };
         let owner = ContentOwner::Part(upload, part, hash);
         self.await_pieces(content, owner, VecDeque::new())
@@ -767,17 +802,24 @@ impl Restore {
         self.lacks_settings = keys != found_keys;
     }
 
-    /// Applies a `LostTail` record to the file whose record precedes it.
+    /// Applies a `LostTail` record to the file whose record precedes it. The server that took the
+    /// snapshot could not read that file's tail, so the record only says where the tail is in a
+    /// corrupted block of an earlier snapshot.
     fn take_lost_tail(&mut self, tail: LostTail) -> Result<(), Fault> {
         let owner = self.pending.back_mut().map(|pending| &mut pending.owner);
         let Some(ContentOwner::File(uuid, file, _)) = owner else { return Err(NO_FILE) };
+        // No piece has arrived yet, so a size above 0 means that the file already has a tail.
         if file.size() > 0 || !(1..=TAIL_BYTES).contains(&tail.len()) {
             return Err("it has a lost tail that does not fit its file");
         }
         file.content_mut().restore_lost_tail(tail);
 
-        // Mark the tail's block as lost. If the store that is being replaced still has the
-        // bytes, keep them for the operator.
+        // Mark the tail's block as lost. The loss is *unconfirmed* until this server has searched
+        // for the block itself.
+        //
+        // The store that is being replaced may still have the bytes. They must not go back into the
+        // file, because other servers may have applied commands without them. So only set them
+        // aside for the operator.
         let cache = &self.store.files.cache;
         if let Some(lost) = cache.lost() {
             lost.insert_unconfirmed(tail.block());
@@ -796,6 +838,7 @@ impl Restore {
         self.locks += 1;
         match catalogue.get(lock.info.uuid) {
             Some(_) if locks.of_file(lock.info.uuid).is_none() => locks.put(lock),
+            // The lock's file may have been in a lost block, so drop the lock.
             None if self.has_lost => {}
             _ => return Err("it has a lock without a file of its own"),
         }
@@ -829,6 +872,8 @@ impl Restore {
         {
             match owner {
                 ContentOwner::File(uuid, mut file, tail_at) => {
+                    // Give the file the hash from its block. That hash can be checked only if all
+                    // pieces were fed, and none was skipped.
                     if let Some(hash) = announced.and_then(|announced| announced.hash)
                         && !file.content_mut().restore_tree_hash(hash)
                     {
@@ -897,7 +942,8 @@ pub impl Restore {
     }
 
     /// Prepares to [finish](Restore::finish) without the chunks that were [lost](Self::skip_lost).
-    /// Returns which files and uploads are missing, or `None` if anything else is missing too.
+    /// Returns which files and uploads are missing. Returns `None` if the last block is lost, or if
+    /// sessions, locks or settings are missing, because no server may run on such a store.
     fn accept_losses(&mut self) -> Option<Corruption> {
         let (missing_files, staged) = self.end?.missing(&self.totals())?;
         if self.lacks_locks || self.lacks_settings {

@@ -10,6 +10,10 @@
 //!
 //! `FrozenStore` calls `add` for each chunk that it emits. It calls `begin` and `end` around chunks
 //! that the next snapshot may reuse together, which makes them a *subtree* with a single root ID.
+//!
+//! Some of the chunks are *pieces* of file content, and a snapshot ends with a checksum of the
+//! hashes of all its pieces (`PieceHashes`). Each subtree records that checksum for its own pieces,
+//! so that a snapshot which reuses the subtree can compute the total without visiting them.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -73,6 +77,7 @@ impl Tree {
             let list = &mut levels[level];
             list.push(id);
 
+            // A list never ends after its first ID, so each level is smaller than the one below it.
             let is_boundary = list.len() > 1 && checksum::of(&id.0).is_multiple_of(length as u64);
             let is_full = list.len() >= MAX_LENGTH_FACTOR * length;
             if !is_boundary && !is_full {
@@ -105,6 +110,7 @@ impl Tree {
 
         let id = root.expect("invariant: a subtree has a chunk");
         self.add(id);
+        // `since` leaves the checksum of only those pieces that were added after `begin`.
         Subtree { id, pieces: pieces.since(before) }
     }
 

@@ -35,8 +35,8 @@ pub impl FileStore {
         let mut bytes = catalogue.bytes();
         let mut sum = catalogue.checksum();
 
-        // Each lock is also a file in the catalogue, so subtract those files. The catalogue's
-        // checksum is the sum of the checksums of its files.
+        // Each lock is also a file in the catalogue, the store's table of files, so subtract those
+        // files. The catalogue's checksum is the sum of the checksums of its files.
         for lock_file in tables.locks.iter().filter_map(|lock| catalogue.get(lock.info.uuid)) {
             count -= 1;
             bytes -= lock_file.size();
@@ -51,8 +51,11 @@ pub impl FileStore {
         (count, bytes, checksum::with_words(sum, &[file_bytes, store_bytes, files]))
     }
 
-    /// Returns the files with this prefix, sorted by name. The store must have a chunk store, and
-    /// must not have changed since it was restored.
+    /// Returns the files with this prefix, sorted by name.
+    ///
+    /// The extents cover only content that is in the snapshot's chunks, and not what is only in
+    /// memory. So the store must have a chunk store, from which it reads those chunks on demand,
+    /// and must not have changed since it was restored.
     fn archived_files(&self, prefix: &str) -> impl Iterator<Item = ArchivedFile> {
         let files = self.files.catalogue.from(Bound::Included(prefix));
         let matching = files.take_while(move |(_, file)| file.name.as_str().starts_with(prefix));

@@ -1,6 +1,6 @@
 //! Answers the queries about who made a change. A *stamp* is the author and the time of a change.
-//! Each file has the stamp of its last change, and the history has the stamps of recent log
-//! entries.
+//! Each file has the stamp of its last change. The *history*, the store's record of recent changes,
+//! has the stamps of recent log entries.
 
 use uuid::Uuid;
 
@@ -47,7 +47,8 @@ impl FileStore {
             return self.attribution(index, file.stamp.as_ref()?);
         }
 
-        // Only the history has the stamp of an earlier change.
+        // Only the history has the stamp of an earlier change. Take its first stamp from `index`
+        // on. That stamp is from a later entry if the history has none for `index`.
         let entry = self.history.stamps_after(index.checked_sub(1)?).next()?;
         if entry.index != index {
             return None;

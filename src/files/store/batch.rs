@@ -67,12 +67,14 @@ impl Files {
             return Err(Refusal::SizeMismatch { size, received });
         }
 
+        // A *dry run* executes a command only to see what would happen, and then rolls it back.
         if self.uploads.is_dry_run {
             // The batch will be rolled back with the rest of the dry run.
             return self.execute_all(entry, parts).map(Answer::Batch);
         }
 
-        // Consuming a staged upload may require hashing all of it. If a later command is refused,
+        // A staged upload is content that the client has sent ahead, in earlier log entries.
+        // Consuming one may require hashing all of it. If a later command is refused,
         // that work is wasted, and a client could repeat the batch to keep all servers busy. So try
         // such a batch in a dry run first, which does not hash uploads.
         if parts.iter().any(|part| !part.command.uploads().is_empty()) {
@@ -87,6 +89,7 @@ impl Files {
             keep_changes = true;
         }
         if keep_changes {
+            // Ending an undo log discards what it has recorded, so the changes stay.
             self.catalogue.undo_log.end();
             self.uploads.undo_log.end();
             self.locks.undo_log.end();

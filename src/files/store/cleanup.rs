@@ -36,7 +36,8 @@ pub impl FileStore {
             if self.sessions.is_new(request, &self.files.limits) {
                 return self.files.would_remove(request.session, &request.command);
             }
-            // The request would not be executed, but its client may need the response.
+            // The request would not be executed. Its client still needs the response if the request
+            // is a retry, or if its session has expired.
             return self.sessions.is_duplicate(request) || !self.sessions.has(request.session);
         }
 
@@ -53,6 +54,8 @@ pub impl FileStore {
 impl Files {
     /// Returns whether `command` would remove anything if it were executed now.
     fn would_remove(&self, session: u64, command: &Command) -> bool {
+        // `held_lock` also compares the token with the cluster that logged the entry. There is no
+        // entry yet, so pass the token's own cluster, which skips that check.
         let is_held = |token: &LockToken| self.held_lock(*token, token.cluster()).is_ok();
         let nested_removes = |command| self.would_remove(session, command);
         match command {
@@ -64,6 +67,8 @@ impl Files {
             }
             Command::IfLock { token, command } => is_held(token) && nested_removes(command),
             Command::When { conditions, command } => {
+                // `is_done` is for a repeated completion of a multipart upload, which skips some
+                // conditions. Here all conditions must hold.
                 let is_done = false;
                 self.check_conditions(conditions, is_done).is_ok() && nested_removes(command)
             }
@@ -74,6 +79,7 @@ impl Files {
             Command::DeleteEach { files } => {
                 files.iter().any(|file| self.file_to_delete(file).is_ok())
             }
+            // `record_of_empty_bucket` succeeds if the bucket exists and is empty.
             Command::DeleteBucket { name } => self.record_of_empty_bucket(name).is_ok(),
             Command::Discard { upload } => self.uploads.has((session, *upload)),
             Command::Release { token } => is_held(token),

@@ -3,8 +3,9 @@
 //! entry, because the file or the rules may have changed in between.
 //!
 //! The leader's clock may have jumped forward, and files would then be deleted too early. A sweep
-//! therefore reports the *lifetime* of each expired item to its caller, which can check that span
-//! against the server's earlier clock readings, and postpone the deletion.
+//! therefore reports the *lifetime* of each expired item to its caller: for a file, usually the
+//! span from its last modification until it expires. The caller can check against the server's
+//! earlier clock readings whether that much time has really passed, and postpone the deletion.
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
@@ -77,8 +78,8 @@ pub impl FileStore {
         let mut is_due = |ended: Vec<Lifetime>| !ended.is_empty() && confirms(&ended);
 
         // Look at one page of uploads or files. If the page is full, `next_page` is the cursor
-        // after its last item. For the uploads, `bucket` is the empty name, which sorts before
-        // every bucket.
+        // after its last item. Otherwise the sweep continues with the buckets after `bucket`. For
+        // the uploads, that is the empty name, so that all buckets follow.
         let (due, next_page, bucket) = match sweep {
             Sweep::Uploads(after) => {
                 let uploads = files.multiparts.iter().filter(|(id, _)| Some(*id) > after);
@@ -111,8 +112,8 @@ pub impl FileStore {
         (due, next_page.or_else(|| files.sweep_after(&bucket)))
     }
 
-    /// Returns, for each multipart upload, the span from its last part until it counts as
-    /// abandoned.
+    /// Returns, for each multipart upload, the span from its latest activity until it counts as
+    /// abandoned, `MULTIPART_LIFETIME` later.
     fn idle_lifetimes(&self) -> impl Iterator<Item = Lifetime> {
         let seconds = MULTIPART_LIFETIME.as_secs().cast_signed();
         let starts = self.files.multiparts.iter().filter_map(|(_, upload)| upload.touched);
@@ -120,13 +121,17 @@ pub impl FileStore {
     }
 
     /// Returns the time that the leader logged with the most recent change to a file, if that
-    /// change came after the entry at `index`. A starting server adds this time to its history of
-    /// clock readings. Visits every file.
+    /// change came after the entry at `index`. Visits every file.
+    ///
+    /// A server detects jumps of its clock with a history of clock readings, which a crash may have
+    /// lost. A starting server therefore adds this time to that history. `index` says how much of
+    /// the log the history already covers, and is 0 if it covers none.
     ///
     /// If no file has such a time and `index` is 0, returns the time of the latest activity of a
     /// multipart upload instead.
     fn last_logged_time_after(&self, index: u64) -> Option<Timestamp> {
         let files = self.files.catalogue.iter();
+        // Pair the log index of each file's last change with the time of that change.
         let stamps = files.filter_map(|(_, file)| Some((file.index(), file.stamp.as_ref()?.time)));
         match stamps.max() {
             Some((last_change, time)) => (last_change > index).then_some(time),
@@ -137,7 +142,8 @@ pub impl FileStore {
 }
 
 impl Files {
-    /// Deletes each file or multipart upload in `due` that has really expired at `now`.
+    /// Deletes each file or multipart upload in `due` that has really expired at `now`. `due` does
+    /// not say which of the two a uuid is, so both tables are searched.
     pub(crate) fn expire_by_rules(&mut self, index: u64, now: Timestamp, due: &[Uuid]) -> Answer {
         let mut deleted = 0;
         for &uuid in due {
@@ -176,6 +182,7 @@ impl Files {
     /// empty if the file has not expired.
     fn ended_lifetimes_of_file(&self, uuid: Uuid, file: &File, now: Timestamp) -> Vec<Lifetime> {
         // Decoding the tags is expensive, so it waits until a rule matches in every other respect.
+        // `expiry_if_tagged` checks those other respects, and `selects_tags` checks the tags.
         let tags = LazyCell::new(|| file.attributes.unpack().tags());
         let modified = file.attributes.modified;
         let ended_lifetime = |rule: &ExpiryRule| {

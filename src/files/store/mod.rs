@@ -5,6 +5,9 @@
 //! response is stored. [`queries`] answers reads. Each of the other modules has the rules of one
 //! family of commands.
 //!
+//! Content that is too large for one entry is first *staged*: the client sends it in chunks, as an
+//! upload that belongs to its session, and a later command consumes that upload.
+//!
 //! Some commands need slow work, such as hashing a large upload. The server can call
 //! `FileStore::prepare` repeatedly before `apply`, to do that work in short steps.
 //!
@@ -81,7 +84,8 @@ pub struct FileStore {
     /// The downloads in progress on this server, whose files stay readable even if they are
     /// deleted.
     active_reads: RefCell<ActiveReads>,
-    /// The blocks of a durable snapshot whose content is yet to be evicted from memory.
+    /// The blocks of a durable snapshot that `evict_next_block` has yet to process. A block holds
+    /// the last bytes of each of its files, so those bytes can be dropped from memory.
     pub(crate) durable_blocks: DurableBlocks,
     /// The index of the last entry that was applied.
     applied: u64,
@@ -137,8 +141,8 @@ impl FileStore {
         let Files { uploads, multiparts, joining, cache, duplicates, .. } = &mut self.files;
 
         // A deduplicated upload shares the pieces of an older file, which are verified in the
-        // background. Applied entries stay in memory until that is done, so if too many have piled
-        // up, make this entry wait for the verification.
+        // background. The next snapshot has to wait for that, and applied entries stay in memory
+        // until the next snapshot. So if too many have piled up, make this entry wait too.
         if duplicates.is_overdue() {
             return duplicates.verify_some(cache);
         }
@@ -158,8 +162,9 @@ impl FileStore {
             return true;
         }
 
-        // Find out with a dry run what the command needs. A retry is not executed, so it needs
-        // nothing.
+        // Find out what the command needs with a *dry run*, which executes it and rolls it back. A
+        // retry, which its session or its idempotency key reveals, is not executed, so it needs
+        // nothing. `Envelope` is the header that a server has put before the client's request.
         let Envelope { time, scope, .. } = Envelope::of(command);
         let Ok((operation, data)) = self.decode(command) else { return false };
         let Some((request, key, cluster)) = operation.into_request() else { return false };
@@ -196,8 +201,11 @@ impl FileStore {
     fn begin_entry(&mut self, index: u64, command: &Bytes) {
         self.last_executed = None;
         self.applied = index;
+        // Forget which locks the previous entry has changed.
         self.files.locks.clear_touched();
+        // Count the bytes that pile up while deduplicated uploads are verified; see `prepare`.
         self.files.duplicates.count_entry(command.len());
+        // The disk is asked for each corrupted chunk only once per entry, so reset that limit.
         if let Some(lost) = self.files.cache.lost() {
             lost.note_entry();
         }
@@ -231,6 +239,9 @@ impl FileStore {
         };
 
         // Requests go through their client's session. The other operations are executed directly.
+        //
+        // Only commands that concern locks need the ID of the cluster, and those always come as
+        // `WithCluster`. The other requests get the nil uuid as a placeholder.
         let reply = match operation {
             Operation::Request(request) => {
                 return self.apply_request(index, None, request, Uuid::nil(), &envelope, &data);
@@ -264,6 +275,7 @@ impl FileStore {
                 Ok(Answer::Expired { files: 0 })
             }
             Operation::RaiseLevel { level, opens_session } => match self.raise_level(level) {
+                // `Scope::ALL` stands for a client without restrictions.
                 Ok(_) if opens_session => Ok(self.open_session(Scope::ALL, index)),
                 reply => reply,
             },
@@ -275,6 +287,7 @@ impl FileStore {
                 self.record_changes();
                 Ok(answer)
             }
+            // `data` has the last bytes of a file, to replace a copy that is corrupted on the disk.
             Operation::RepairTail { file } => Ok(self.repair_tail(file, &data)),
         };
         encode_inline(&reply)
@@ -449,10 +462,12 @@ impl FileStore {
         key: Option<IdempotencyKey>,
         command: Command,
     ) -> EncodedReply {
-        // The history keeps a description of each administrative command.
+        // The history keeps a description of each administrative command. `innermost` strips the
+        // command's conditions, and the 0 is the size of its data.
         let act = command.is_administrative().then(|| command.innermost().describe(0).into());
 
-        // A client with a revoked token may do nothing but discard what it has staged.
+        // A client with a revoked token may do nothing but discard what it has staged. The stamp
+        // that `apply_envelope` has set identifies the client's token.
         let mut allowed = self.files.tokens.check(self.files.catalogue.stamp.as_ref());
         if matches!(command, Command::Discard { .. }) {
             allowed = Ok(());
@@ -509,7 +524,8 @@ impl FileStore {
     /// Opens a session whose ID is the log index `index`. If there are too many sessions, the least
     /// recently used one expires, and its staged uploads are discarded.
     fn open_session(&mut self, scope: Scope<'_>, index: u64) -> Answer {
-        // For a client with a scope, the store may keep the session under a different ID.
+        // If the scope names the client's token, the store keeps the session under an ID that is
+        // hashed with that token, so that no other client can use the session.
         let stored_id = scope.session(index);
         let expired = self.sessions.open_as(stored_id, index, &self.files.limits);
         if let Some(expired) = expired {

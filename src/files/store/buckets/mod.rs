@@ -31,7 +31,8 @@ const PAGE_BYTES: usize = 256 << 10;
 impl Files {
     /// Applies `change` to the settings of a bucket. The bucket need not exist yet.
     pub(crate) fn configure_bucket(&mut self, name: &str, change: BucketChange) -> Reply {
-        // The bucket must be a top-level folder with a valid name.
+        // The bucket must be a top-level folder with a valid name. `extended_name` checks a name by
+        // the rules for S3, which allow the trailing `/`.
         extended_name(&format!("{name}/"))?;
         if name.contains('/') || name.len() > FileName::MAX_BUCKET_BYTES {
             let reason =
@@ -52,7 +53,11 @@ impl Files {
             check_count("buckets with settings", self.buckets.len() + 1, MAX_BUCKETS)?;
         }
 
-        // Granting public access again cancels its recorded revocation.
+        // The store records revoked public access, so that neither a restore nor the servers'
+        // configuration grants it again. A command that grants it again cancels that record. Any
+        // public access cancels `PublicAccess`. `PublicSetting` says that access to the whole
+        // bucket was limited, so it stays until the whole bucket (the empty prefix) is readable
+        // again.
         if settings.is_public() {
             self.revocations.remove(&Revocation::PublicAccess(name.to_owned()));
         }
@@ -70,7 +75,8 @@ impl Files {
         Bucket { name: name.to_owned(), files, bytes: self.bytes_in(name), settings }
     }
 
-    /// Returns a page of the buckets that have settings.
+    /// Returns a page of the buckets that have settings, and that lie within the client's `scope`,
+    /// the name prefixes that it may use.
     pub(crate) fn list_buckets(&self, scope: Scope<'_>, after: Option<&str>) -> Answer {
         let following = self.buckets.from(after.map_or(Bound::Unbounded, Bound::Excluded));
         let mut following = following.filter(|(name, _)| scope.covers(&format!("{name}/")));
@@ -149,7 +155,8 @@ impl Files {
             Query::Browse(selection) => {
                 return Some(settings.lets_everybody_list(key_of(&selection.prefix)?));
             }
-            // Without a leading `/`, the reference could also be the uuid of a file elsewhere.
+            // A leading `/` marks `file` as a name. Without it, `file` could also be the uuid of a
+            // file in another bucket, so such a query is private.
             Query::Get { file, .. } => file.strip_prefix('/')?,
             Query::Layout { uuid } => self.catalogue.get(*uuid)?.name.as_str(),
             _ => return None,

@@ -5,7 +5,8 @@
 //! the affected files.
 //!
 //! The *tail* of a file is the bytes after its last piece. A snapshot stores the tail inside a
-//! block, so a corrupted block makes the tails of its files unreadable.
+//! *block*, a chunk with the records of several files, so a corrupted block makes the tails of its
+//! files unreadable.
 
 use std::collections::BTreeSet;
 use std::ops::{Bound, Range};
@@ -33,9 +34,12 @@ const SEARCH_STEP: u64 = if cfg!(test) { 4 } else { 16_384 };
 /// One query reads at most about this many bytes to verify them.
 const VERIFY_STEP_BYTES: u64 = if cfg!(test) { 100_000 } else { 4 << 20 };
 
-/// A multipart upload has *paused* if the gap between the arrivals of two parts is longer than
-/// this, plus the time that it takes to send the later part. Only the parts from before the last
-/// pause are verified, because they have been on the disk for longer.
+/// Verifying every part of a multipart upload would slow down all uploads. So only the parts from
+/// before the upload's last *pause* are verified, because they have been on the disk for longer.
+///
+/// An upload has paused if the gap between the arrivals of two parts is longer than this, plus the
+/// time that it takes to send the later part. For example, a part of 8 MiB is assumed to take 2
+/// seconds, so it follows a pause if it arrives more than 4 seconds after the previous part.
 const MAX_PAUSE_SECONDS: i64 = 2;
 /// The speed that is assumed for sending a part. A slower upload seems to pause between all its
 /// parts, so they are verified, but that adds little to the time of so slow an upload.
@@ -57,9 +61,12 @@ impl FileStore {
                 return Answer::Corrupted { files, next: Some(file.name.to_string()) };
             }
             if let Some(offset) = file.content().first_lost(0..file.size(), cache) {
+                // This server may have had the tail before it installed a snapshot that lacks it.
+                // It has then set those bytes aside for the operator.
                 let former_end = cache.lost().and_then(|lost| lost.former_tail(uuid));
                 files.push(CorruptedFile { name: file.name.clone(), uuid, offset, former_end });
             }
+            // `frozen` returns the number, the total size and the checksum of the file's pieces.
             let (pieces, ..) = file.content().frozen();
             work += 1 + pieces;
         }
@@ -114,6 +121,7 @@ impl FileStore {
         if content.first_lost(range.clone(), cache).is_some() {
             return Err(corrupted(&file.name));
         }
+        // The tail starts at the total size of the pieces.
         let (_, tail_start, _) = content.frozen();
         if range.end > tail_start {
             content.tail(cache).map_err(|_| corrupted(&file.name))?;
@@ -158,7 +166,8 @@ impl FileStore {
         };
         let is_old = |part: &Part| resumed_at.is_none_or(|at| part.info.modified < Some(at));
 
-        // Read about `VERIFY_STEP_BYTES`, and leave the rest to the next query.
+        // Read about `VERIFY_STEP_BYTES`, and leave the rest to the next query. Like `from`,
+        // `part_start` and `part_end` are offsets into the concatenation of the parts.
         let mut part_end = 0;
         let mut verified = 0;
         for part in parts {
@@ -189,6 +198,8 @@ fn resumed_at(upload: &OpenMultipart, now: Timestamp) -> Timestamp {
     arrivals.sort_unstable();
 
     // Walk backwards from `now` through the arrivals, until a gap is long enough to be a pause.
+    // `sending_seconds` is the time allowed for sending the part that arrived at `resumed_at`. It
+    // starts at 0, because no part has arrived at `now`.
     let mut resumed_at = now;
     let mut sending_seconds = 0;
     for (arrived, size) in arrivals.into_iter().rev() {
@@ -212,6 +223,8 @@ pub impl FileStore {
     /// Records that a chunk cannot be repaired for now, so that the store stops requesting it. Does
     /// nothing if an upload has supplied the chunk's bytes since the repair began.
     fn mark_chunk_lost(&self, id: ContentHash) {
+        // A recent upload was deduplicated against this chunk, and the store still has the uploaded
+        // bytes. `verify_next_duplicate` will find the corruption, which those bytes can repair.
         if self.files.duplicates.shares(&id) {
             return;
         }
@@ -220,7 +233,7 @@ pub impl FileStore {
         }
     }
 
-    /// Records that the chunk store has a chunk again.
+    /// Records that a lost chunk is intact on this server's disk again.
     fn mark_chunk_repaired(&self, id: &ContentHash) {
         if let Some(lost) = self.files.cache.lost() {
             lost.remove(id);
@@ -233,9 +246,9 @@ pub impl FileStore {
         cache.recent(id).or_else(|| self.files.duplicates.find_chunk(id, cache))
     }
 
-    /// Tries to read the next block that a restored snapshot reports as lost, and whose loss this
-    /// server has not confirmed yet. If the read fails, the server searches for an intact copy.
-    /// Returns whether there was such a block.
+    /// Tries to read the next block whose loss is *unconfirmed*: a restored snapshot reports it as
+    /// lost, but this server has not looked for it yet. Like any failed read, a failure here makes
+    /// the server search for an intact copy. Returns whether there was such a block.
     fn search_next_lost_block(&self) -> bool {
         let cache = &self.files.cache;
         let Some(id) = cache.lost().and_then(LostChunks::next_unconfirmed) else { return false };

@@ -6,8 +6,12 @@
 //! and rename.
 //!
 //! Content that is too large for one log entry is first *staged*: it is sent in chunks as an
-//! upload, which a later command consumes. A *dry run* executes a command and then rolls it back,
-//! to learn whether the command would be refused, and whether it needs slow work.
+//! upload, which a later command consumes. An upload is hashed as its chunks arrive. If it is meant
+//! to be appended to a file, its hash continues the hash of that file, its *base*. If the base
+//! changes before the upload is consumed, the upload must be hashed again, which can be slow.
+//!
+//! A *dry run* executes a command and then rolls it back, to learn whether the command would be
+//! refused, and whether it needs such slow work.
 
 pub(super) mod put;
 
@@ -67,9 +71,12 @@ pub(crate) struct Files {
     pub(crate) revocations: Revocations,
     /// Reads the content that is on the disk and no longer in memory.
     pub(crate) cache: ChunkCache,
-    /// The bytes of deduplicated uploads, kept until the pieces that they share are verified.
+    /// The bytes of deduplicated uploads. The file of such an upload shares the pieces of an older,
+    /// equal file. The uploaded bytes are kept until those pieces are verified on the disk, so that
+    /// they can repair a corrupted piece.
     pub(crate) duplicates: Duplicates,
-    /// What the entry that is being applied has changed so far.
+    /// What the entry that is being applied has changed so far. Afterwards, these records move to
+    /// the *history*, the store's record of recent changes.
     pub(crate) changes: Vec<ChangeRecord>,
     /// The upload that is being hashed for the next entry.
     pub(crate) hashing: Option<UploadKey>,
@@ -114,6 +121,7 @@ impl Files {
 
         match command {
             Command::Stage { upload, offset, onto } => {
+                // `onto` is the file that the upload will be appended to, if any. It is the base.
                 self.stage(entry, upload, offset, |catalogue, cache| {
                     let uuid = onto?;
                     let file = catalogue.get(uuid)?;
@@ -185,8 +193,9 @@ impl Files {
             Command::DeleteEach { files } => self.delete_each(entry, &files),
             Command::DeleteBucket { name } => self.delete_bucket(entry, &name),
             Command::StagePart { upload, offset, at } => {
-                // A part follows no file, which the nil uuid stands for. It is hashed for the
-                // offset `at`, where the client expects it in the final file.
+                // A part of a multipart upload has no file as its base, and the nil uuid marks that
+                // case. The hash of a part depends on its offset in the final file, so it is hashed
+                // for `at`, the offset that the client expects.
                 self.stage(entry, upload, offset, |_, _| Some((Uuid::nil(), Content::at(at))))
             }
             Command::BeginMultipart { upload, attributes } => {
@@ -241,6 +250,7 @@ impl Files {
         entry: Entry<'_>,
         token: &BearerToken,
     ) -> Result<&mut Tokens, Refusal> {
+        // The entry must come from the HTTP API, because only that checks for the role `admin`.
         self.require_http("tokens")?;
         token.check_fields(entry.level)?;
         Ok(&mut self.tokens)
@@ -262,6 +272,7 @@ impl Files {
             // Nothing needs hashing, but the dry run may have set up a join for this entry.
             return self.joining.as_ref().is_some_and(|joining| joining.index == entry.index);
         };
+        // If the upload was hashed for other content than `base`, this restarts its hash.
         self.uploads.rebase(key, &base, &self.cache);
         self.hashing = Some(key);
         true
@@ -375,14 +386,16 @@ impl Files {
     pub(crate) fn new_file(&mut self, entry: Entry<'_>, name: FileName, content: Content) -> File {
         let mut file = File::new(name, content, entry.index);
 
-        // Deduplication needs a feature level. It changes the file's pieces, and with them the
-        // state hash, so this server would otherwise disagree with older servers that do not
-        // deduplicate.
+        // Deduplication changes the file's pieces, and with them the state hash that servers
+        // compare. So it starts only at the feature level `BUCKET_SETTINGS`. Below that level, this
+        // server would disagree with older servers that do not deduplicate.
         if entry.level >= FeatureLevel::BUCKET_SETTINGS
             && !self.uploads.is_dry_run
             && let Some(equal) = self.catalogue.equal_to(&file)
         {
-            // If the upload was cut into different pieces, dropping those frees space.
+            // `frozen` returns the number, the total size and the checksum of a content's pieces.
+            // If the upload was cut into different pieces than the equal file, dropping the
+            // uploaded ones frees space.
             if equal.content().frozen() != file.content().frozen() {
                 self.uploads.add_freed(file.size());
             }
@@ -400,6 +413,8 @@ impl Files {
     /// the file that it replaced.
     pub(crate) fn add_file(&mut self, uuid: Uuid, file: File) -> (FileInfo, Option<Uuid>) {
         let info = file.info(uuid);
+        // If another file had the name, `replaced` is its uuid, and `removed` is that file. The
+        // history keeps it, together with its lock if it had one.
         let (replaced, removed) = self.catalogue.insert(uuid, file).unzip();
         let FileInfo { size, revision, index, .. } = info;
         let kind = ChangeKind::Created { size, replaced };
@@ -500,6 +515,8 @@ impl Files {
             let new_name = parse_name(&format!("{name}/{rest}"))?;
             let new_name = self.require_free_name(new_name)?;
 
+            // No file has moved yet, so check the quota against the total size of the files so far.
+            // The 0 says that the rename replaces no file, and so frees no bytes.
             moved += file.size();
             self.check_quota_for_rename(&file.name, &new_name, moved, 0)?;
             renamed.push((uuid, new_name));

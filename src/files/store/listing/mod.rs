@@ -72,8 +72,9 @@ impl Files {
         while let Some((uuid, file)) = files.next()
             && file.name.as_str().starts_with(prefix)
         {
-            // A file in a subfolder is represented by that folder. Skip the folder if it does not
-            // sort after `after`, because the previous page has then listed it.
+            // A file in a subfolder is represented by that folder. The previous page may have
+            // listed that folder already: if it ended with `a/`, this page starts at a file such as
+            // `a/x`, whose folder is `a/` again. So list only what sorts after `after`.
             let folder = selection.folder_of(file.name.as_str());
             let listed = folder.unwrap_or(file.name.as_str());
             if Some(listed) > after {
@@ -134,6 +135,7 @@ impl Files {
                 size.next = size.folders.last().map(|last| last.prefix.clone());
                 break;
             }
+            // The first folder that is found may be `after` itself, from the previous page.
             if Some(folder) > after {
                 size.folders.push(self.folder_size(scope, folder, None));
             }
@@ -167,7 +169,8 @@ impl Files {
     }
 }
 
-/// Returns the smallest string that sorts after every string with this prefix, if there is one.
+/// Returns the smallest string that sorts after every string with this prefix, if there is one. For
+/// `a/`, that is `a0`, because `0` is the character after `/`.
 fn first_after_prefix(prefix: &str) -> Option<String> {
     let mut text = prefix.to_owned();
     loop {

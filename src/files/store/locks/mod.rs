@@ -38,8 +38,9 @@ impl Files {
         }
 
         // A fencing token consists of the cluster and the log index, so two locks in one batch
-        // would get the same token. `touched` has the token indexes of the locks that this entry
-        // has changed.
+        // would get the same token. `touched` identifies each lock that this entry has changed by
+        // the log index in its token. If this entry's own index is among them, the entry has
+        // already created a lock.
         if self.locks.touched().contains(&entry.index) {
             return Err(Refusal::SecondLockInBatch);
         }
@@ -72,6 +73,7 @@ impl Files {
             return Err(Refusal::LockLost { token });
         };
         let is_valid_token = lock.info.token == token && token.cluster() == cluster;
+        // A lock is revoked when its file is renamed, because its old name is then free again.
         if lock.is_revoked || !is_valid_token {
             return Err(Refusal::LockLost { token });
         }
@@ -115,8 +117,8 @@ impl FileStore {
         let locks = match &answer {
             Answer::Stat(file) | Answer::Fetched { file, .. } => Vec::from_iter(lock(file.uuid)),
             Answer::List { files, .. } => files.iter().filter_map(|it| lock(it.uuid)).collect(),
-            // This may be an old version of a file that was deleted since. The history then has the
-            // lock that ended with the file.
+            // This may be an old version of a file that was deleted since. The history of recent
+            // changes then has the lock that ended with the file.
             Answer::Version(file) => Vec::from_iter(match self.files.catalogue.get(file.uuid) {
                 Some(_) => lock(file.uuid),
                 None => self.history.ended_lock(file.uuid),

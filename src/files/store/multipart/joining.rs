@@ -40,8 +40,10 @@ impl Joining {
     /// Prepares to join `parts` for the log entry at `index`. `max_rehash` is a simulation's
     /// override of `MAX_REHASH`, the limit on how many bytes may be hashed again.
     pub(crate) fn new(index: u64, parts: Vec<Rc<Part>>, max_rehash: Option<u64>) -> Self {
-        // Ignore a simulation's lower limit if there is only one piece. A snapshot uses the hash of
-        // a sole piece as the hash of its file, so that hash must be known.
+        // Above the limit, the file's hash stays unknown. That must not happen to a file with only
+        // one piece, because a snapshot takes the hash of that piece as the hash of the file. One
+        // piece never exceeds `MAX_REHASH`, but may exceed a simulation's lower limit, so ignore
+        // that limit then. `frozen().0` is the number of pieces in a content.
         let count_pieces = || parts.iter().map(|part| part.content.frozen().0).sum::<u64>();
         let max_rehash = match max_rehash {
             Some(limit) if count_pieces() > 1 => limit,
@@ -86,8 +88,8 @@ impl Joining {
             };
 
             if !is_hash_reusable && self.hash.is_known() {
-                // `insisting` tries the disk even if the piece was marked as lost, because it may
-                // have been recovered since.
+                // `insisting` tries the disk even if the piece is known to be corrupted. Another
+                // server may have recovered the piece, and all servers must compute the same hash.
                 cache.insisting(|| cache.add_to_hash(&mut self.hash, &piece));
                 work += piece.len();
             }

@@ -69,8 +69,11 @@ impl Files {
         Ok(Answer::Begun(upload))
     }
 
-    /// Adds a part to an upload. Its content is the `staged` upload, or else the entry's data. `at`
-    /// is the offset at which the client expects the part in the final file.
+    /// Adds a part to a multipart upload. `at` is the offset at which the client expects the part
+    /// in the final file.
+    ///
+    /// A small part is the data of the log entry. A larger one was *staged*, which means sent in
+    /// chunks in earlier entries, and `staged` is the ID of that data.
     pub(crate) fn put_part(
         &mut self,
         entry: Entry<'_>,
@@ -82,8 +85,8 @@ impl Files {
     ) -> Reply {
         let freed = self.check_part(upload, &label, size)?;
         let content = self.take_content(entry, Content::at(at), size, staged, freed)?;
-        // A dry run must be rolled back afterwards, and the table of multipart uploads has no undo
-        // log.
+        // In a *dry run*, the command is executed only to see what it needs, and is then rolled
+        // back. The table of multipart uploads cannot be rolled back, so stop before changing it.
         if self.uploads.is_dry_run {
             return Ok(Answer::Done);
         }
@@ -154,6 +157,7 @@ impl Files {
         label: PartLabel,
         mut content: Content,
     ) -> Answer {
+        // Turn the content's last bytes into a piece too, because a join takes only the pieces.
         content.freeze();
         let info = PartInfo { label, size: content.size(), modified: entry.time };
         let bytes_before = self.multiparts.bytes();
@@ -164,7 +168,8 @@ impl Files {
             }
             upload.put(Part { info: info.clone(), content });
         });
-        // A part that this one replaced counts as freed space.
+        // A part that this one replaced counts as freed space. Its size is the difference between
+        // the total that the table would have without a replacement, and the actual total.
         self.multiparts.add_freed(bytes_before + info.size - self.multiparts.bytes());
         Answer::Part(info)
     }
@@ -175,6 +180,8 @@ impl Files {
         let Command::CompleteMultipart { upload, completion } = command else { return None };
         // A completed upload has become the file whose uuid is the upload's ID.
         let file = self.catalogue.get(upload.id)?;
+        // A file with 0 parts did not come from a multipart upload. `max(1)` keeps an empty list of
+        // parts from matching such a file.
         let is_same = file.name.as_str() == upload.name
             && file.attributes.parts() as usize == completion.parts.len().max(1)
             && completion.etag.as_ref().is_none_or(|etag| *etag == file.etag(upload.id));

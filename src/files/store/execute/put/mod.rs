@@ -24,8 +24,8 @@ pub(crate) struct Target<'a> {
 }
 
 impl Files {
-    /// Creates a file with attributes. Its content is the staged `upload`, or else the entry's
-    /// data.
+    /// Creates a file with attributes. Its content is the `upload` that the client has staged (sent
+    /// ahead in chunks), or else the data in the log entry.
     pub(crate) fn put(
         &mut self,
         entry: Entry<'_>,
@@ -34,8 +34,10 @@ impl Files {
         upload: Option<Uuid>,
         attributes: Attributes,
     ) -> Reply {
+        // These commands accept the extended names that S3 needs, such as those that end with `/`.
         let name = extended_name(name)?;
         attributes.check()?;
+        // `freed` is the size of the file that the new one replaces, or 0.
         let freed = self.check_new_file(uuid, &name, size, replace)?;
         self.check_quota(&name, size, freed)?;
         let content = self.take_content(entry, Content::default(), size, upload, freed)?;
@@ -63,6 +65,8 @@ impl Files {
         self.check_free_bytes(source.size().saturating_sub(freed))?;
 
         let content = source.content().for_copy(&self.cache);
+        // `replaced` takes the given attributes, but keeps the source's ETag and checksum unless
+        // new ones are given. `at` keeps all attributes, and only sets the modification time.
         let attributes = match attributes {
             Some(attributes) => source.attributes.replaced(attributes, entry.time),
             None => source.attributes.at(entry.time),
@@ -135,6 +139,8 @@ impl Files {
         // Store the current ETag, so that it does not change.
         let mut attributes = Attributes { etag: Some(file.etag(uuid)), ..file.attributes.unpack() };
         change(&mut attributes)?;
+        // `attributes` has the file's modification time, if the file has one. If not, it would get
+        // the entry's time, so leave that out.
         self.set_attributes(Entry { time: None, ..entry }, reference, attributes)
     }
 
@@ -149,6 +155,7 @@ impl Files {
         is_public: bool,
     ) -> Result<Option<Attributes>, Refusal> {
         let (_, source) = self.catalogue.resolve(source)?;
+        // The copy does not inherit the original's modification time.
         let original = Attributes { modified: None, ..source.attributes.unpack() };
         let mut attributes = given.unwrap_or_else(|| original.clone());
         attributes.set_tags(&tags.unwrap_or_else(|| original.tags()))?;
