@@ -74,9 +74,9 @@ impl Files {
         }
 
         // A staged upload is content that the client has sent ahead, in earlier log entries.
-        // Consuming one may require hashing all of it. If a later command is refused,
-        // that work is wasted, and a client could repeat the batch to keep all servers busy. So try
-        // such a batch in a dry run first, which does not hash uploads.
+        // Consuming one may require hashing all of it. If a later command is refused, that work is
+        // wasted, and a client could repeat the batch to keep all servers busy. So try such a batch
+        // in a dry run first, which does not hash uploads.
         if parts.iter().any(|part| !part.command.uploads().is_empty()) {
             self.dry_run(|this| this.execute_all(entry, parts.clone()))?;
         }
