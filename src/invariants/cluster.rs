@@ -64,6 +64,8 @@ impl Cluster {
         match self.servers.binary_search_by_key(&id, |server| server.id) {
             Ok(place) => place,
             Err(place) => {
+                // A joining server does not know the initial configuration yet, so it gets an empty
+                // one.
                 self.servers.insert(place, Server::new(id, Arc::default()));
                 place
             }
@@ -78,6 +80,9 @@ impl Cluster {
         configurations: &[(Index, Arc<Configuration>)],
     ) -> Self {
         let mut cluster = Self::new(founding);
+
+        // Add the servers that have joined since. Their logs are not known yet, but they count as
+        // knowing the initial configuration.
         for id in configurations.iter().flat_map(|(_, configuration)| configuration.members()) {
             let place = cluster.add(id);
             cluster.servers[place] = Server::new(id, cluster.founding.clone());
@@ -87,7 +92,7 @@ impl Cluster {
         }
 
         // Record each committed configuration with its predecessor. An entry is identified by its
-        // index and its chained hash.
+        // index and its chained hash. Both are 0 for the initial configuration, which has no entry.
         let mut previous = (Index(0), 0);
         for (at, configuration) in configurations {
             let Some(link) = cluster.committed_link(*at) else { continue };
@@ -196,10 +201,14 @@ impl Cluster {
     pub(super) fn commit(&mut self, place: usize, index: Index) -> bool {
         let server = &mut self.servers[place];
         server.commit_index = index;
+        // Add the entries that no server has committed before. There are none if this server is
+        // only catching up with the others.
         let previous_commit = Index(self.committed.len() as u64);
         self.committed.extend(server.links(previous_commit, index));
 
-        // The new entries may include a configuration.
+        // The new entries may include a configuration, but only if some log has had a later one
+        // than the cluster's. `max` keeps a lagging server from moving the cluster's configuration
+        // back.
         let previous_at = self.configuration.0;
         if self.configurations.later_than(previous_at).next().is_some() {
             self.configuration = self.configuration_at(index.max(previous_at));

@@ -5,8 +5,8 @@
 //! A `Monitor` checks the servers. It observes every event, or `Fact`, that they report: what was
 //! written, sent, committed, applied and answered. It reports a [`Violation`] as soon as a fact
 //! breaks a [`Property`]. The properties are the five in figure 3 of the Raft paper, and others
-//! that those five rely on. Any driver of a cluster can supply the facts: the actors, the replay of
-//! a recording, or the model checker that explores the Raft core alone.
+//! that those five rely on. Any code that runs Raft cores can supply the facts: the actors of a
+//! server, the replay of a recording, or the model checker that explores the Raft core alone.
 //!
 //! The monitor judges a server by what it has sent and written, not by its in-memory state. A
 //! violation fails the scenario, and so does the panic of an actor. The monitor remembers every
@@ -18,9 +18,9 @@
 //! every call takes effect at one instant between its invocation and its response (section 8 of the
 //! Raft paper; Herlihy and Wing 1990).
 //!
-//! A driver (a script, a seed, a user at the prompt) records all file commands in a [`History`],
-//! which is checked at the end. This check does not depend on how the cluster works, only on the
-//! calls and their responses.
+//! The clients' calls may come from a script, from a randomized simulation, or from a user at the
+//! prompt. All calls on files are recorded in a [`History`], which is checked at the end of the
+//! run. This check does not depend on how the cluster works, only on the calls and their responses.
 
 #![forbid(unsafe_code)]
 

@@ -115,10 +115,14 @@ pub(super) fn started(cluster: &Cluster, server: &Server, disk: &DiskState<'_>) 
         )
     })?;
 
-    // The durable part of the log must have survived. Compare the disk with the model by the hash
-    // `chain`, which covers all entries up to `last`. The entries up to `base` are compacted and
-    // therefore committed, so they need no comparison. An unobserved server is excused if the model
-    // differs from the committed entries, because a leader may have replaced the server's entries.
+    // The durable part of the log must have survived. `chain` is a hash of the disk's entries up to
+    // `last`, and must equal the hash in the monitor's model of the server. There are two
+    // exceptions:
+    //
+    // * The server has compacted its log up to `base`, and `last` is within that part. Compacted
+    //   entries are committed, so they need no comparison.
+    // * The server is unobserved, and the entries in its model are not the committed ones. A leader
+    //   may then have replaced them while the monitor was not watching.
     let chain = disk.chain(cluster.committed(base.index), last);
     let was_replaced_unobserved = server.unobserved && !server.has(last, cluster.committed(last));
     let has_durable_entries =

@@ -113,8 +113,9 @@ impl LockCall {
         self.answer.as_ref().map_or(unknown, |answer| &answer.outcome)
     }
 
-    /// Expresses this call as a call on the file `NAME (lock)`, whose content is the token. This is
-    /// needed because the errors of the linearizability checker can show only calls on files.
+    /// Expresses this call as a call on a file, because the errors of the linearizability checker
+    /// can show only calls on files. The lock `NAME` becomes the file `NAME (lock)`. That file
+    /// exists while the lock is held, and its content is the token.
     pub(crate) fn on_lock_file(&self) -> Call {
         use LockOperation::{Fenced, Release, Renew, Take};
         let name = format!("{} (lock)", self.operation.lock());
@@ -122,10 +123,12 @@ impl LockCall {
         let (operation, outcome) = match (&self.operation, self.outcome()) {
             // Taking the lock creates the file, and releasing the lock deletes it.
             (_, LockOutcome::Token(token)) => (create(name, token_text(*token)), Outcome::Done),
+            // A take that returned no token has no content to show.
             (Take { .. }, LockOutcome::Other(outcome)) => {
                 (create(name, Content::default()), outcome.clone())
             }
-            // `LockLost` is impossible for a take, just as `NoSuchFile` is impossible for a create.
+            // The remaining outcome is `LockLost`, which a correct cluster never returns for a
+            // take. Show it as an equally impossible call: a create that fails with `NoSuchFile`.
             (Take { .. }, _) => (create(name, Content::default()), Outcome::NoSuchFile),
             (Release { .. }, LockOutcome::Other(outcome)) => {
                 (Operation::Delete { name }, outcome.clone())

@@ -92,7 +92,9 @@ pub enum Outcome {
     NoSuchFile,
     /// Refused because there is already a file of this name.
     NameExists,
-    /// Refused before anything entered the log: the call had no effect and never will.
+    /// The call had no effect and never will. It was refused before anything entered the log, or
+    /// for a reason that the other outcomes cannot express, such as the failed condition of an
+    /// `AppendIf`. The linearizability check ignores such calls.
     NotDone,
     /// The client does not know the result. The call may have taken effect, may take effect later,
     /// or may never take effect.

@@ -1,10 +1,16 @@
 //! The linearizability checker models a lock by its latest token and its holder. This module says
 //! what each call does to that state, and what its response reveals about it.
 //!
-//! A lock may expire at any moment. The model can therefore delay an expiry until a call needs it:
-//! just before the lock is taken again, or before a call that finds the lock lost. So the search
-//! does not have to find a place for expiries in the order of calls. Nor does it have to for a
-//! release with unknown outcome, because an expiry would have the same effect.
+//! A history does not record when a lock expires, so the checker must allow an expiry at any
+//! moment. It does not search for that moment. Instead, the model keeps a lock held until a call
+//! proves otherwise: the lock is taken again, or the holder is told that the lock is lost.
+//! The model then assumes that the lock expired just before that call.
+//!
+//! For the same reason, the checker can ignore a release with unknown outcome. If the release took
+//! effect, an expiry explains the later responses just as well.
+//!
+//! The checker's error messages can show only files. They present the lock `NAME` as the file
+//! `NAME (lock)`, whose content is the token.
 
 use crate::history::lock_calls::{LockCall, LockOperation, LockOutcome, token_text};
 use crate::history::{Call, Content, Outcome};

@@ -7,9 +7,11 @@
 //! begin with it. For example, if `ab`, `abc` and `b` were observed, a file that contains `a` has
 //! the length 1 and the ranks `0..2`.
 //!
-//! The history cannot distinguish between contents that are no prefix of any observed content, so
-//! they are all simply "unobserved". This makes states small and exact, and a comparison of numbers
-//! tells whether a content can still grow into an observed one.
+//! A file that contains `c` in this example can never grow into an observed content. No response in
+//! the history depends on which such content a file has, so they all share the slot `Unobserved`.
+//! A slot is thus a few numbers, however long the file is, and yet it loses nothing that matters.
+//! To tell whether a file can still grow into an observed content, the search only checks whether
+//! that content's rank is in the file's range.
 //!
 //! A call is reduced in two stages. `Recorded` gives calls on files and calls on locks one type.
 //! `Model::new` then turns each of them into a `Step`, whose `Effect` says what the call changes
@@ -77,7 +79,9 @@ pub(super) struct Recorded<'h> {
     lock: Option<&'h LockUse>,
 }
 
-/// The name of the lock that a fenced change depends on, and the state that the lock must be in.
+/// The condition of a *fenced* change, which is a change to files that takes effect only while a
+/// lock has the client's token. It consists of the lock's name, and the state that the lock must be
+/// in.
 pub(super) type Fence = (usize, LockEffect);
 
 /// A call that took effect, or may have.
@@ -123,7 +127,8 @@ impl<'h> Model<'h> {
         let observed: Vec<_> = observed.into_iter().collect();
         let mut model = Self { names, answered: Vec::new(), unknown: Vec::new(), observed };
 
-        // Translate each call into a step of the search.
+        // Translate each call into a step of the search. `windows` is an index that tells whether
+        // appended bytes can occur in any observed content.
         let windows = Windows::new(&model.observed);
         for &recorded in calls {
             let call = recorded.call;
@@ -159,6 +164,7 @@ impl<'h> Model<'h> {
     /// Returns the changes that the call makes to `slots`, the current state of each name. Returns
     /// `None` if the call cannot have had its outcome in that state.
     pub(super) fn apply(&self, step: &Step<'h>, slots: &[Slot]) -> Option<Changes> {
+        // A fenced change is possible only if its lock is in the required state.
         if let Some((name, fence)) = step.fence {
             fence.apply(slots[name].lock())?;
         }
@@ -209,6 +215,7 @@ impl<'h> Model<'h> {
             let rank = self.observed.binary_search(&&content.0[..]);
             rank.expect("invariant: observed holds every content and every condition")
         };
+        // Every call touches at least one name, so the fallback 0 is never used.
         let name = touched(call).next().map_or(0, place);
 
         match (&call.operation, call.outcome()) {
@@ -236,6 +243,8 @@ impl<'h> Model<'h> {
             }
             // The remaining calls took effect, or may have.
             (Operation::Create { content, replace, .. }, _) => {
+                // Start from the empty content, with which all observed contents begin, and append
+                // the new file's content to it.
                 let slot = self.narrow(0, self.observed.len(), 0, &content.0);
                 Effect::Create { name, slot, replace: *replace }
             }

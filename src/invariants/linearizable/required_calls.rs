@@ -1,11 +1,15 @@
 //! The search for a linearization can give up on an order early if it knows which calls must have
 //! happened before a read could see its content. [`RequiredCalls`] works that out in advance.
 //!
-//! An observed content was produced by one create and a sequence of appends. So it can be split
-//! into the pieces that creates and appends add, usually in only one way, because clients rarely
-//! write the same bytes twice. If all ways to split a content have the same piece at the same
-//! position, and only one call adds that piece, then the content requires this call: it can be
-//! observed only after the call.
+//! A content that a read *observed* was produced by one create and a sequence of appends. Call the
+//! bytes that one create or append adds a *piece*. The content can then be split into pieces,
+//! usually in only one way, because clients rarely write the same bytes twice.
+//!
+//! A content *requires* a call if it can be observed only after that call. This is certain if both
+//! of these hold:
+//!
+//! * Every way to split the content has the call's piece at the same position.
+//! * No other call adds the same bytes.
 //!
 //! For example, take one create of `ab`, one append of `c` and two appends of `d`. The content
 //! `abcd` requires the create and the append of `c`. It requires neither append of `d`, because
@@ -26,8 +30,9 @@ const MAX_LOOKUPS: usize = 1 << 23;
 /// The calls that observed contents require.
 #[derive(Default)]
 pub(super) struct RequiredCalls {
-    /// For each step: the ranks of the contents that require it, with the offset in those contents
-    /// at which the step's piece ends.
+    /// For each step, the contents that require it. Each pair is a range of ranks, and the offset
+    /// in those contents at which the step's piece ends. In the example above, the append of `c`
+    /// has the rank of `abcd`, with the offset 3.
     pub(super) of_step: Vec<Vec<(Range<usize>, usize)>>,
     /// For each rank: the offset in that content at which the piece of its first required call
     /// ends. `None` if the content is not known to require any call.
@@ -52,6 +57,8 @@ impl RequiredCalls {
 
         let mut required =
             Self { of_step: vec![Vec::new(); steps.len()], first: vec![None; observed.len()] };
+        // The pieces that occur in the current content, and that a sequence of other pieces
+        // connects to its beginning.
         let mut pieces: Vec<Piece> = Vec::new();
         let mut previous: &[u8] = &[];
         let mut lookups: usize = 0;
@@ -149,7 +156,8 @@ fn unavoidable_pieces(pieces: &[Piece], len: usize) -> Vec<Piece> {
     }
     useful.reverse();
 
-    // A piece is unavoidable if no other useful piece overlaps it.
+    // Every complete split covers all bytes with useful pieces. So if no other useful piece
+    // overlaps a piece, every split must use that piece.
     let mut furthest_end = 0;
     let mut unavoidable = Vec::new();
     for (place, piece) in useful.iter().enumerate() {

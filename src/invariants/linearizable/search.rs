@@ -1,50 +1,77 @@
 //! [`Search`] looks for an order of a history's calls that explains every response. It is a
 //! depth-first search with backtracking, without recursion.
 //!
-//! The search uses these terms:
+//! # The basic search
 //!
-//! * To *place* a call is to append it to the order, which is called the *trail*. An *open* call
-//!   can still be placed. A call *fits* if its outcome is possible in the current state.
-//! * An *answered* call has a known outcome, and must be placed. A call with *unknown outcome* may
-//!   be placed or left out.
-//! * A *step* is a call's position in `Search::steps`, and a *name* is the number of a file or
-//!   lock.
-//! * A *slot* is the state of one file. A *rank* is the position of a content in the sorted list of
-//!   all contents that reads observed (see [`Model`]). A content is *awaited* as long as an
-//!   unplaced answered call observed it. Conditional appends count as reads.
-//! * A *configuration* consists of the calls placed so far and the resulting state of the files.
-//!   Its *fingerprint* is a hash by which the search recognizes it. The fingerprint is the XOR of
-//!   one hash, or *key*, for each placed answered call and for each file.
+//! The search builds the order, called the *trail*, one call at a time. To *place* a call is to
+//! append it to the trail, and an *open* call is one that can still be placed. A call may come next
+//! under two conditions:
 //!
-//! The next call must have been invoked before any unplaced call was answered. These rules keep the
-//! number of configurations small:
+//! * It respects real time: no unplaced call was answered before this call was invoked.
+//! * It *fits*: its outcome is possible in the current state of the files.
 //!
-//! * A call that changes nothing (a read or a refusal) is placed as soon as it fits: every order
-//!   that works with it later also works with it now.
-//! * Of calls with equal effects, only the one answered first is tried: in any order that works
-//!   with another one here, the two can be swapped.
-//! * A configuration is abandoned if the next read of a file returned a content that is no longer
-//!   possible, or if the latest calls have made an awaited content impossible.
-//! * A configuration is also abandoned if a call that an awaited content requires
-//!   ([`RequiredCalls`]) was placed at the wrong point. For example, let `abc` be awaited, and let
-//!   only one call append `b`. Once that call is placed, some file must begin with `ab`, because
-//!   the call cannot be placed again. So observed appends are placed where they were observed,
-//!   instead of being tried wherever they fit.
-//! * A content is *unobservable* if no remaining call can observe it, even after more appends
-//!   (`Search::is_unobservable`). Configurations that differ only in unobservable contents count as
-//!   the same. (An unanswered call that is conditional on such a content can be omitted.)
-//! * An append of bytes that nobody observed makes a content unobservable. That never helps: every
-//!   order that works with an unobservable content also works with an observable one. So such an
-//!   append is placed as soon as the contents of its files are unobservable anyway. Placed later,
-//!   it might spoil a content that a read needs.
+//! An *answered* call has a known outcome, and the search succeeds once all of those are placed. A
+//! call with *unknown outcome* may be placed or left out.
+//!
+//! A *configuration* consists of the calls placed so far and the resulting state of the files. The
+//! search recognizes a configuration that it has seen before by a hash, the *fingerprint*. Each
+//! placed answered call and the state of each file has a hash of its own, called its *key*. The
+//! fingerprint is the XOR of these keys, so it is cheap to update.
+//!
+//! # How calls and files are represented
+//!
+//! * A *step* is a call's position in `Search::steps`.
+//! * A *name* is the number of a file or lock, and a *slot* is the state of that file or lock.
+//! * A content is *observed* if a read returned it, or if a conditional append expected it. Both
+//!   kinds of call count as reads in this module.
+//! * A *rank* is a content's position in the sorted list of observed contents (see [`Model`]).
+//! * An observed content is *awaited* until all answered reads of it are placed. The search still
+//!   has to produce each awaited content.
+//! * A file's content is *unobservable* if no awaited content begins with it. No remaining read can
+//!   see it, even after more appends (`Search::is_unobservable`).
+//!
+//! # Pruning
+//!
+//! Trying every order would take exponential time. Four groups of rules avoid most of that work.
+//!
+//! Some calls can never be a wrong choice, so they are placed as soon as they fit, without trying
+//! alternatives (`Search::place_safe_calls`):
+//!
+//! * A call that changes nothing, such as a read or a refusal. Every order that works with the call
+//!   later also works with it now.
+//! * An append of bytes that nobody observed, if its files are already unobservable. Such an append
+//!   makes a content unobservable, which never helps to explain a response. Now it does no harm,
+//!   whereas later it might spoil a content that a read needs.
+//!
+//! Some calls need not be tried next:
+//!
+//! * Of calls with equal effects, only the one answered first is tried. If an order works with
+//!   another of them here, it also works with the two swapped.
 //! * Calls on files that are unrelated to the next response are postponed (`Search::scope`).
-//! * Calls with unknown outcome are tried last, only where they change something, and only directly
-//!   before a call on the same files, or on files linked to them by a rename. A configuration that
-//!   was reached before with fewer such calls is not entered again.
+//! * Calls with unknown outcome are tried last, and only where they change something. Such a call
+//!   must be directly followed by a call on the same files, or on files linked to them, as by a
+//!   rename. Otherwise it could just as well be placed later.
 //!
-//! The work for one configuration must not grow with the history. So the rules that abandon a
-//! configuration look at no more than [`PRUNING_LIMIT`] contents, calls or files. If they overlook
-//! a dead end, the search takes longer, but its result is the same.
+//! Some configurations are dead ends, and are abandoned at once (`Search::is_feasible`):
+//!
+//! * A file can no longer get the content that its next read returned.
+//! * The latest calls have made an awaited content impossible, for example by deleting the only
+//!   file that could grow into it.
+//! * A call that an awaited content requires ([`RequiredCalls`]) was placed at the wrong point. For
+//!   example, let `abc` be awaited, and let only one call append `b`. Once that call is placed,
+//!   some file must begin with `ab`, because the call cannot be placed again. So observed appends
+//!   are placed where they were observed, instead of being tried wherever they fit.
+//!
+//! Some configurations offer nothing new, and are not explored (`Search::visit`):
+//!
+//! * The configuration differs from an earlier one only in unobservable contents. A conditional
+//!   append with unknown outcome might tell such contents apart, but that call can be left out.
+//! * The configuration was reached before with only some of the calls with unknown outcome that
+//!   are placed now. The earlier visit had more calls left to choose from.
+//!
+//! The work for one configuration must not grow with the history. So the rules for dead ends look
+//! at no more than [`PRUNING_LIMIT`] contents, calls or files. If they overlook a dead end, the
+//! search takes longer, but its result is the same.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -91,10 +118,12 @@ pub(super) struct Search<'m, 'h> {
     awaited_by: Vec<usize>,
     /// The ranks whose count in `awaited_by` is not zero.
     awaited: BTreeSet<usize>,
-    /// For each rank, how many unplaced creates produce a prefix of that content.
+    /// For each rank, how many unplaced creates produce a prefix of that content. While there is
+    /// such a create, the content can still be built from scratch.
     sources: Counters,
-    /// The files that hold a prefix of an observed content, as pairs of the lowest such content's
-    /// rank and the file's name.
+    /// The files whose content is a prefix of some observed contents. Each pair is the lowest rank
+    /// among those contents, and the file's name. `is_held` uses this index to find the files that
+    /// can still grow into a given content.
     holders: BTreeSet<(usize, usize)>,
     /// The calls without which each observed content cannot come about.
     required: RequiredCalls,
@@ -105,7 +134,8 @@ pub(super) struct Search<'m, 'h> {
     /// The undo log for `keys`: the length of the trail at the time, the name, and the old key.
     replaced_keys: Vec<(usize, usize, u128)>,
     visited: Visited,
-    /// The number of calls in the trail that repeat an earlier call of the trail.
+    /// The number of calls in the trail that repeat an earlier call of the trail. Only
+    /// `Multiplicity::Unlimited` allows repeats.
     repeated: usize,
     /// The steps of the longest trail so far without repeated calls. If the search fails, the error
     /// shows this order.
@@ -122,10 +152,13 @@ type Open = BTreeSet<(u64, usize)>;
 pub(super) enum Multiplicity {
     /// At most once, as linearizability requires.
     Once,
-    /// Any number of times, if the call is a delete, a rename, or a create with an unobserved
-    /// content. Other calls, whose bytes reads can observe, are still placed at most once. The
-    /// search need not remember which repeatable calls it has placed, so far fewer configurations
-    /// are distinct.
+    /// Any number of times, if the call is *repeatable*: a delete, a rename, or a create with an
+    /// unobserved content. Other calls, whose bytes reads can observe, are still placed at most
+    /// once.
+    ///
+    /// This relaxed search need not remember which repeatable calls it has placed, so far fewer
+    /// configurations are distinct. If it finds no order, then none exists. But an order that it
+    /// finds proves linearizability only if no call is repeated in it.
     Unlimited,
 }
 
@@ -171,7 +204,8 @@ impl<'m, 'h> Search<'m, 'h> {
         let answered = model.answered.len();
         let names = model.names.len();
 
-        // Index each file's reads by the time of their responses.
+        // Index each file's reads by the time of their responses. Here and below, `demanded`
+        // identifies the reads: it returns the file's name and the rank of the observed content.
         let mut reads: Vec<Reads> = model.names.iter().map(|_| Reads::default()).collect();
         for (place, step) in model.answered.iter().enumerate() {
             if let Some((name, _)) = step.effect.demanded() {
@@ -230,7 +264,8 @@ impl<'m, 'h> Search<'m, 'h> {
         // A call with unknown outcome that was just placed. Placing it is pointless unless a call
         // on the same files follows, so it restricts the next choices until such a call is placed.
         let mut pending_unknown = None;
-        // The number of placed calls in the previous configuration.
+        // The length of the trail at the fork from which the current configuration was reached. The
+        // calls in `trail[since..]` are new, so only they need to be checked for a dead end.
         let mut since = 0;
 
         loop {
@@ -355,7 +390,8 @@ impl<'m, 'h> Search<'m, 'h> {
                 self.set_slot(name, slot);
             }
 
-            // An undone read is unplaced again, so move the file's cursor `Reads::next` back to it.
+            // If the call is a read, it is now unplaced again. Move the file's cursor `Reads::next`
+            // back to it.
             if let Some((name, _)) = self.steps[step].effect.demanded() {
                 let returned = self.steps[step].returned;
                 let steps = &self.steps;
@@ -371,9 +407,12 @@ impl<'m, 'h> Search<'m, 'h> {
         self.placed[step] = placed;
         let repeatable = self.is_repeatable(step);
         if step < self.answered {
+            // The same XOR adds the call's key to the fingerprint, and takes it out again.
             self.fingerprint ^= key([TAG_PLACED_CALL, step, 0, 0, 0]);
             if placed { self.events.unlink(step) } else { self.events.relink(step) }
         } else {
+            // A call with unknown outcome is not part of the fingerprint. Instead, `visited` tracks
+            // which of these calls are used up. A repeatable call is never used up.
             self.unknowns.mark(step, placed, repeatable);
             if !repeatable {
                 self.visited.mark(step, placed);
@@ -397,6 +436,7 @@ impl<'m, 'h> Search<'m, 'h> {
                 set(&mut self.creates_of[name], (invoked, step), open);
             }
             (Effect::Rename { to, .. }, _) => set(&mut self.renames_to[to], (invoked, step), open),
+            // An answered read keeps its content awaited for as long as the read is open.
             (_, Some((_, rank))) if step < self.answered => {
                 let calls = &mut self.awaited_by[rank];
                 *calls = if open { *calls + 1 } else { *calls - 1 };
@@ -423,7 +463,8 @@ impl<'m, 'h> Search<'m, 'h> {
         if effect.changes_nothing() {
             return true;
         }
-        // An unconditional append of unobserved bytes is harmless once its files are unobservable.
+        // An append of unobserved bytes (`hides`) is harmless once its files are unobservable. It
+        // must be unconditional, which means that it demands no particular content.
         effect.hides()
             && effect.demanded().is_none()
             && effect.names().all(|name| self.is_unobservable(self.slots[name]))
@@ -496,21 +537,25 @@ impl<'m, 'h> Search<'m, 'h> {
         changes.into_iter().any(|(name, slot)| self.slots[name] != slot && !hides(slot))
     }
 
-    /// Returns a sorted list of names. The next call must involve at least one of them.
+    /// Returns the *scope* of the next choice, which is a sorted list of names. Only calls that
+    /// involve one of these names are tried next. The order of calls on unrelated files does not
+    /// matter, so the other calls can wait.
     ///
-    /// `pending_unknown` is a call with unknown outcome that has just been placed. If the next call
-    /// did not involve its files, `pending_unknown` could be placed later instead. So the scope
-    /// consists of those files, and of the names that an open call links directly to them: a
-    /// rename, an append to two files, or a fenced change. The linked names are included because
-    /// such a linking call may fit only after further calls on its other name.
+    /// Two names are *linked* if an open call involves both: a rename, an append to two files, or a
+    /// change that is fenced by a lock. Such a call may fit only after further calls on either
+    /// name. For example, `rename a b` may need `delete b` first. So the scope includes linked
+    /// names:
     ///
-    /// Without `pending_unknown`, the scope starts from the unplaced call that was answered first,
-    /// and includes all names that are linked to it, directly or not. Calls on other names can be
-    /// placed after that call instead.
+    /// * Normally, the search works towards the unplaced call that was answered first. The scope
+    ///   has the names of that call, and all names that are linked to them, directly or not.
+    /// * `pending_unknown` is a call with unknown outcome that has just been placed. It is useful
+    ///   here only if a related call follows, because otherwise it could be placed later. The scope
+    ///   then has the names of `pending_unknown`, and the names that are directly linked to them.
     fn scope(&self, pending_unknown: Option<usize>) -> Vec<usize> {
         let origin = pending_unknown.unwrap_or_else(|| self.events.first_answered());
         let mut scope: BTreeSet<usize> = self.steps[origin].names().collect();
         let open = self.events.candidates().chain(self.open_unknowns());
+        // A call that involves several names `ties` them together.
         let linking_calls: Vec<_> =
             open.map(|step| &self.steps[step]).filter(|call| call.ties()).collect();
 
@@ -567,6 +612,8 @@ impl<'m, 'h> Search<'m, 'h> {
         }
         files.iter().all(|&name| match self.next_read(name) {
             None => true,
+            // The file must be able to grow into the content that was read. Either its content is a
+            // prefix of that content now (`begins`), or a create or rename can give it one in time.
             Some((rank, returned)) => {
                 self.slots[name].begins(rank) || self.can_receive_prefix(name, rank, returned)
             }
@@ -576,11 +623,13 @@ impl<'m, 'h> Search<'m, 'h> {
     /// Returns whether the placed call has made it impossible to produce a content that an unplaced
     /// read observed.
     fn loses_awaited_content(&self, placed: &Placed) -> bool {
-        // The call may have overwritten the only prefix of such a content.
+        // The call has replaced the previous contents of its files. One of those may have been the
+        // only prefix from which an awaited content could still grow.
         let overwritten = placed.before.into_iter().flatten().any(|(_, slot)| {
             let is_lost = |rank: usize| match self.required.first[rank] {
-                // The prefix included the bytes of a required call, which cannot be placed again.
-                // So the content is lost unless some file still has those bytes.
+                // The first `required_len` bytes of the awaited content end with the bytes of a
+                // required call. The replaced prefix included them, so that call is used up. The
+                // content is therefore lost unless some file still has a prefix of that length.
                 Some(required_len) if required_len <= slot.len() => {
                     !self.is_held(rank, required_len)
                 }
@@ -594,9 +643,10 @@ impl<'m, 'h> Search<'m, 'h> {
             return true;
         }
 
-        // If a content requires this call, some file must now have that content up to the end of
-        // the call's bytes. Otherwise the call was placed at the wrong point, and cannot be placed
-        // again.
+        // Each pair in `of_step` has the ranks of contents that require this call, and the offset
+        // `len` at which the call's bytes end in them. Some file must now have the first `len`
+        // bytes of each such content that is awaited. Otherwise the call was placed at the wrong
+        // point, and cannot be placed again.
         self.required.of_step[placed.step].iter().any(|(ranks, len)| {
             self.awaited_among(ranks.clone()).any(|rank| !self.is_held(rank, *len))
         })
@@ -605,6 +655,8 @@ impl<'m, 'h> Search<'m, 'h> {
     /// Returns whether some file holds a prefix of the observed content of this rank that is at
     /// least `len` bytes long. Also returns `true` if there are too many files to examine.
     fn is_held(&self, rank: usize, len: usize) -> bool {
+        // A file qualifies only if its range of ranks includes `rank`, so the range must start at
+        // or before `rank`. Try the nearest starts first.
         let slots =
             self.holders.range(..=(rank, usize::MAX)).rev().map(|(_, name)| self.slots[*name]);
         may_have(slots, |slot| slot.begins(rank) && slot.len() >= len)
@@ -625,6 +677,7 @@ impl<'m, 'h> Search<'m, 'h> {
     /// `name` a prefix of the observed content of this rank.
     fn can_receive_prefix(&self, name: usize, rank: usize, deadline: u64) -> bool {
         let in_time = ..=(deadline, usize::MAX);
+        // A rename to this name can bring in the content of another file that has such a prefix.
         let can_be_renamed = self.renames_to[name].range(in_time).next().is_some();
         if can_be_renamed && self.is_held(rank, 0) {
             return true;
@@ -640,9 +693,11 @@ impl<'m, 'h> Search<'m, 'h> {
     }
 
     /// Updates the fingerprint for `files`, which must include all changed files, and records the
-    /// configuration as visited. Returns `false` if a configuration that is at least as good was
-    /// visited before. Such a configuration has the same answered calls placed, the same files, and
-    /// a subset of the placed calls with unknown outcome.
+    /// configuration as visited.
+    ///
+    /// Returns `false` if an earlier configuration makes this one redundant. That is so if both
+    /// have the same files and the same answered calls placed, and the earlier one used no call
+    /// with unknown outcome that this one has not used.
     fn visit(&mut self, pending_unknown: Option<usize>, files: &[usize]) -> bool {
         for &name in files {
             let slot = self.slots[name];
@@ -681,6 +736,7 @@ impl<'m, 'h> Search<'m, 'h> {
         }
 
         // The slots do not hold the actual contents, so compute them by performing the calls.
+        // `evidence` returns a call in the form that the error shows, in which a lock is a file.
         let calls = |step: usize| self.steps[step].recorded.evidence().cloned();
         let trail = || self.trail.iter().map(|placed| placed.step);
         let mut files = BTreeMap::new();

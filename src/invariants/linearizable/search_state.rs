@@ -62,6 +62,7 @@ impl Events {
     pub(super) fn invoked_after(&self, event: usize) -> Option<usize> {
         let next = self.next[event];
         let is_invocation = next % 2 == 1;
+        // Convert the invocation `2s + 1` back to its step `s`.
         is_invocation.then_some(next / 2)
     }
 
@@ -77,6 +78,7 @@ impl Events {
         // The first response directly follows the invocation of the last candidate.
         let last_invocation = self.candidates().last().map_or(Self::HEAD, Self::invocation);
         let first_response = self.next[last_invocation];
+        // Convert the response `2s + 2` back to its step `s`.
         (first_response - 1) / 2
     }
 
@@ -92,6 +94,7 @@ impl Events {
 
     /// Reverts the latest [`Events::unlink`] that has not been reverted.
     pub(super) fn relink(&mut self, step: usize) {
+        // A removed event keeps its own links, so it still knows the neighbours to go back between.
         for event in [Self::invocation(step) + 1, Self::invocation(step)] {
             let previous = self.previous[event];
             let next = self.next[event];
@@ -101,8 +104,12 @@ impl Events {
     }
 }
 
-/// The calls with unknown outcome that may come next. Calls with equal effects are placed in the
-/// order of their invocations, so only one of them is of interest at a time.
+/// The calls with unknown outcome that may come next. These are calls for which the client does not
+/// know whether they took effect, so the search may place them or leave them out.
+///
+/// Calls with equal effects, such as two deletes of one file, are interchangeable. The search
+/// therefore places them in the order of their invocations, and considers only the first unplaced
+/// one at any time.
 pub(super) struct Unknowns {
     /// The step of the first call with unknown outcome. Higher steps were invoked later. The
     /// vectors below are indexed by `step - first`.
@@ -178,6 +185,7 @@ pub(super) struct Visited {
 struct Used {
     step: usize,
     parent: Option<usize>,
+    /// The number of ancestors. While the node is in `Visited::path`, this is its position there.
     depth: usize,
 }
 

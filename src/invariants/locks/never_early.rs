@@ -2,15 +2,21 @@
 //! since its last renewal. Nor may it expire while its *guard*, the client's handle, still reports
 //! that it holds the lock.
 //!
-//! The TTL counts from when the renewal was first applied, which is after the client sent it. It is
-//! measured by an imaginary *fastest clock*. That clock runs as fast as the fastest server's clock,
+//! The TTL (time to live) counts from when the renewal was first applied, which is after the client
+//! sent it.
+//!
+//! A simulation can make a server's clock run fast or jump. Such a server expires locks early in
+//! *true time*, the simulation's own time, through no fault of its code. So the check measures the
+//! TTL by an imaginary *fastest clock*. That clock runs as fast as the fastest server's clock,
 //! never runs slower than true time, and follows every forward jump. It equals true time if all
 //! clocks are correct. No server can measure more time than that clock, so an expiry that is early
 //! by that clock is a bug under every clock fault.
 //!
 //! A guard uses the client's own clock to stop reporting the lock in time, which works only if the
 //! servers' clocks are not much faster. So the guard is checked only if, since the renewal, the
-//! fastest clock has run no more than [`MAX_DRIFT`] times as fast as true time.
+//! fastest clock has run no more than [`MAX_DRIFT`] times as fast as true time. For example, if a
+//! server's clock runs twice as fast, a lock with a TTL of 10 s may expire after 5 s of true time.
+//! The guard cannot foresee that, and is not checked.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -73,6 +73,8 @@ impl Monitor {
     ) -> Self {
         let cluster = Cluster::from_committed(founding, committed, configurations);
         let mut monitor = Self { cluster, ..Self::default() };
+        // The monitor has not seen the responses to the committed entries, so it assumes that all
+        // servers gave the same ones.
         monitor.state_hash.assume(Index(committed.len() as u64));
         monitor
     }
@@ -134,7 +136,10 @@ impl Monitor {
         let server = &mut cluster.servers[place];
         match *fact {
             Fact::Started { ref disk, .. } => self.start(place, disk),
+            // `observe` has already handled this fact, by switching off all checks.
             Fact::Salvaged { .. } => Ok(()),
+            // The server stops reporting its facts. The monitor would not see it step down, so it
+            // no longer treats the server as a leader.
             Fact::Unobserved { .. } => {
                 server.role = RoleKind::Follower;
                 server.unobserved = true;
@@ -184,6 +189,7 @@ impl Monitor {
             Fact::Applied { index, entry, answer, request, .. } => {
                 self.apply(place, index, entry, answer, request)
             }
+            // The state machine goes back to a snapshot, and will apply the later entries again.
             Fact::Reset { server: id, index } => {
                 server.last_applied = index;
                 self.state_hash.begins(id, index);
@@ -221,8 +227,10 @@ impl Monitor {
         configuration::snapshotted(cluster, id, disk.snapshot, disk.configuration)?;
         stable_storage::started(cluster, server, disk)?;
 
-        // A server that has lost its disk has forgotten its vote. Its disk is then normally empty,
-        // but may have been written again if the server has run without reporting its facts.
+        // A server that has lost its disk has forgotten its vote, so the monitor forgets it too.
+        // Such a server starts as `recovering`, normally from an empty disk (`is_formatted`). If it
+        // has run without reporting its facts (`unobserved`), it may have written to the disk again
+        // since the loss.
         if disk.recovering && (disk.is_formatted() || server.unobserved) {
             self.one_vote_a_term.forget(id);
         }
@@ -237,6 +245,9 @@ impl Monitor {
         if configuration.voters() == [id] {
             self.log_matching.forget_after(server.last());
         }
+
+        // The state machine resumes from the snapshot. Check the stored log as if the server had
+        // just written it, and then check that the restart has lost no acknowledged entry.
         self.state_hash.begins(id, disk.snapshot);
         self.log_matching.written(server, disk.base.index.next())?;
         self.acknowledged_is_kept.check(cluster)
@@ -267,6 +278,7 @@ impl Monitor {
         // entry.
         let (configuration_index, _) = server.configuration;
         if configuration_index >= first {
+            // The server falls back to the latest configuration that is left in its log.
             server.configure(&cluster.configurations);
         }
         self.acknowledged_is_kept.check(cluster)
@@ -359,7 +371,7 @@ impl Monitor {
         server.last_applied = index;
 
         // If facts are missing, a server may have applied these entries without the monitor seeing
-        // the responses.
+        // the responses. Assume that those responses were the same on all servers.
         if !self.cluster.has_full_view() {
             self.state_hash.assume(index);
         }

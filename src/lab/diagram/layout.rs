@@ -1,10 +1,12 @@
 //! The layout turns a timeline into a [`Scene`], in which every lifeline, arrow and text of the
 //! sequence diagram has its position in pixels.
 //!
-//! Time runs downwards. Column 0 has the orders and notes, each server has a column with its
-//! vertical *lifeline*, and the last column has the commands that the leader applied. The layout
-//! keeps a *skyline*: how far down each column is filled. Each new element goes below the skyline
-//! of the columns that it spans, so unrelated elements can share a row.
+//! Time runs downwards. Column 0 has notes and *orders*, which are commands that act on the cluster
+//! itself, such as `crash 2`. Each server has a column with its vertical *lifeline*, and the last
+//! column has the commands that the leader applied.
+//!
+//! The layout keeps a *skyline*: how far down each column is filled. Each new element goes below
+//! the skyline of the columns that it spans, so unrelated elements can share a row.
 //!
 //! The layout uses these terms:
 //!
@@ -185,13 +187,15 @@ pub(super) fn lay_out(timeline: &Timeline, view: &View) -> Scene {
     let mut layout = Layout::new(timeline);
     layout.add_server_names(TOP - 20);
     layout.headings(TOP - 16);
+    // The legend includes the terms that the servers are in when the diagram begins.
     for state in timeline.before.values() {
         layout.note_term(state.term);
     }
     layout.skyline.fill(TOP);
 
     let mut previous_time: Option<Time> = None;
-    // The timeline may already be cut, because the trace had too many lines.
+    // The timeline may already be cut, because the trace had too many lines. `rest` is then the
+    // time of the first line that it omits.
     let mut cut = timeline.rest;
     for moment in &timeline.moments {
         layout.add_moment(moment, previous_time);
@@ -363,7 +367,9 @@ impl<'s> Layout<'s> {
             self.text(NOTES_X, middle, Anchor::Start, TextKind::Fold, text);
         }
 
-        // Summarize each server's folded events beside its lifeline.
+        // Summarize each server's folded events beside its lifeline. The server has either made
+        // `attempts` to win a pre-vote, or broadcast `rounds` of heartbeats. Those rounds consisted
+        // of `sent` messages, of which `lost` did not arrive.
         for (id, activity) in folded {
             let FoldedActivity { rounds, sent, lost, attempts, .. } = *activity;
             let lost = match lost {
@@ -382,10 +388,13 @@ impl<'s> Layout<'s> {
     /// Positions a step, and returns its y coordinate.
     fn add_step(&mut self, step: &Step) -> i32 {
         match step {
+            // Messages from one server that arrive or are lost at once.
             Step::Broadcast { from, numbers } => {
                 self.add_arrow_stack(*from, numbers, |sent| sent.to)
             }
+            // Equal replies to one server that arrive at once.
             Step::Answers { to, numbers } => self.add_arrow_stack(*to, numbers, |reply| reply.from),
+            // Messages that stay in flight until a later moment.
             Step::Departs { from, numbers } => {
                 // Only the label is drawn here, on the side of the nearest receiver. Each arrow is
                 // drawn when its message arrives or is lost, so remember where the arrows begin.
@@ -399,6 +408,7 @@ impl<'s> Layout<'s> {
                 self.in_flight.extend(numbers);
                 y
             }
+            // A message that was in flight arrives or is lost.
             Step::Ends { number, lost } => {
                 let transmission = &self.timeline.messages[number];
                 // A message sent before the beginning of the diagram comes from the top edge.
@@ -552,8 +562,9 @@ impl<'s> Layout<'s> {
             _ => String::new(),
         };
 
-        // Draw a label on the lifeline if the event has one. The initial starts get none, because
-        // all servers start at the beginning of a run.
+        // Draw a pill on the lifeline if the event has one. A start in the diagram's first moment,
+        // which begins at `TOP + MOMENT`, gets none, because all servers start at the beginning of
+        // a run.
         let is_initial_start = matches!(event, Event::Started) && self.top <= TOP + MOMENT;
         let pill = if is_initial_start { None } else { mark_of(event, before, after) };
         let x = self.x(id);

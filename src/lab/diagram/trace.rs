@@ -109,7 +109,8 @@ impl<R: BufRead> TraceLines<R> {
 
     /// Returns the event in the next line that is not blank; `None` at the end of the trace.
     pub(crate) fn next(&mut self) -> io::Result<Option<TraceEvent>> {
-        // Skip blank lines. After `MAX_BLANK_LINES` in a row, the next one goes to the parser.
+        // Skip blank lines, but not endlessly. After `MAX_BLANK_LINES` in a row, the next one goes
+        // to the parser, which rejects it.
         let mut blank_lines = 0;
         let line = loop {
             match self.lines.next().transpose()? {
@@ -214,6 +215,7 @@ impl Message {
         let (is_reply, is_pre_vote, is_refusal) = match message {
             Raft::RequestVote(request) => (false, request.pre_vote, false),
             Raft::RequestVoteReply(reply) => (true, reply.pre_vote, reply.vote.is_err()),
+            // This reply reports no index only if it rejects the entries.
             Raft::AppendEntriesReply(_) => (true, false, reported_index.is_none()),
             Raft::ReadIndexReply(reply) => (true, false, reply.index.is_none()),
             Raft::InstallSnapshotReply(_) | Raft::RejoinReply(_) => (true, false, false),

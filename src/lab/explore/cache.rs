@@ -5,10 +5,15 @@
 //! The effect of an action on a server, its *outcome*, is computed once and then looked up. So is
 //! the effect of an outcome on a monitor.
 //!
-//! The search treats states as equal if they differ only in the IDs of the servers. The *image* of
-//! a value under a permutation is that value with the server IDs permuted. The cache computes each
-//! effect for all images at once, so that permuting a state is a lookup as well. A list of images
-//! has one element for each permutation, and the first permutation is the identity.
+//! The search treats states as equal if they differ only in the IDs of the servers. To compare two
+//! states, it has to permute those IDs. The *image* of a value under a permutation is that value
+//! with the server IDs permuted. For example, under the permutation that swaps S1 and S2, the image
+//! of "S1 has voted for S3" is "S2 has voted for S3".
+//!
+//! Whenever the cache computes an effect, it does so for all images at once, and records which
+//! values are images of each other. Permuting a state is then a lookup as well. A list of images
+//! has one element for each permutation. The first permutation is the identity, so the first image
+//! is the value itself.
 
 use jangada_invariants::Violation;
 use jangada_invariants::internal::Monitor;
@@ -85,6 +90,7 @@ pub(crate) struct Outcome {
 
 impl TransitionCache {
     pub(crate) fn new(setup: Setup) -> Self {
+        // A permutation may swap only servers of the same kind, such as two initial members.
         let symmetry = SymmetryGroup::new(&setup.kinds());
         let servers = setup.servers;
         let permutations = symmetry.all.len();
@@ -118,8 +124,8 @@ impl TransitionCache {
             cache.add_servers(images);
         }
 
-        // The initial monitor has seen every server start. The same monitor serves as its image
-        // under every permutation.
+        // The initial monitor knows the initial members (`founding`), and has seen every server
+        // start. Servers of the same kind start alike, so no permutation changes this monitor.
         let mut monitor = Monitor::new(cache.setup.founding.voters());
         for server in (1..=servers).map(ServerId) {
             let started = cache.setup.server(server).started();
@@ -150,8 +156,9 @@ impl TransitionCache {
             return number;
         }
 
-        // Run the action for every permutation of the servers at once. Only a delivery differs
-        // between permutations, because its packet contains server IDs.
+        // Run the action on every image of the server state. Each element of `images` pairs an
+        // image of the state with the matching image of the action. Only a delivery has different
+        // images, because its packet contains server IDs.
         let servers = self.server_images.all(server).to_vec();
         let actions = match action {
             Action::Deliver(packet) => {

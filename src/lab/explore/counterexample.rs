@@ -32,10 +32,17 @@ pub(crate) fn counterexample(
     let mut steps = Vec::new();
     let mut state = world.initial();
 
-    // The search stored only the states on the path, so find the transition to each of them again.
-    // The states are stored in canonical form, in which server IDs may be permuted: as a `row` of
-    // numbers (for the servers, the monitor and the bounded events), the messages in the network,
-    // and a count of crashes.
+    // The search stored the states on the path, but not the transitions between them. So try each
+    // transition from the current state, until one leads to the next stored state.
+    //
+    // A stored state is in *canonical form*, in which the server IDs may be permuted. The result of
+    // a transition must be brought into that form too before it is compared. The form has three
+    // parts:
+    //
+    // * The *row* has the states of the servers and of the invariant monitor. It also says how many
+    //   commands have been proposed, and whether a membership change has been requested.
+    // * The network is the set of messages that can still be delivered.
+    // * The crash count says how many crashes have happened on the path (`spent.crashes`).
     for next in visited.path_to(number).into_iter().skip(1) {
         let (target_row, target_network, target_crashes) = visited.canonical(next);
         let is_target = |world: &World, after: &State| {
@@ -53,6 +60,7 @@ pub(crate) fn counterexample(
         state = after.unwrap_or(state);
     }
 
+    // The path ends just before the violation. Find the transition that causes it.
     let (violating_step, _) = find_transition(world, &state, |_, result| result.is_err());
     steps.push(violating_step);
     describe_steps(world, &steps)
@@ -65,6 +73,7 @@ fn find_transition(
     state: &State,
     wanted: impl Fn(&World, &Result<Option<State>, Violation>) -> bool,
 ) -> (PathStep, Option<State>) {
+    // `moves` lists the possible actions, each with the position of its server in `state.servers`.
     for (place, action) in world.moves(state) {
         let result = world.apply(state, place, action);
         if wanted(world, &result) {
@@ -94,7 +103,9 @@ fn describe_steps(world: &mut World, steps: &[PathStep]) -> Vec<String> {
             }
         }
 
-        // The step itself is always included.
+        // The step itself is always included. The messages that it sends have now found their
+        // sender. If it delivers a message (`action.packet()`), that message needs a sender in
+        // turn.
         let sent = world.sent(step.server, step.action);
         needed.retain(|packet| !sent.contains(packet));
         events.push((step.server, step.action));

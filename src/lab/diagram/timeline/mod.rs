@@ -174,6 +174,8 @@ impl Timeline {
                 break;
             }
             end = line.at;
+            // `record` tracks the fate of every message. Only a line before the view is also
+            // applied to the initial state of the servers.
             initial.record(&line);
             if line.at < from {
                 initial.apply(&line.content);
@@ -278,6 +280,8 @@ impl Timeline {
     fn shows(&self, content: &Content) -> bool {
         let shown = |server: &ServerId| self.servers.binary_search(server).is_ok();
         match content {
+            // A line can be about a message that `messages` lacks, such as the duplicate of one
+            // that arrived before the view began. Such a line is not drawn.
             Content::Sent { number, from, to, .. } | Content::Ended { number, from, to, .. } => {
                 shown(from) && shown(to) && self.messages.contains_key(number)
             }
@@ -291,6 +295,9 @@ impl Timeline {
     /// Groups the lines of one moment into steps. A broadcast is placed at its first message, and a
     /// group of replies at its last one, so that no step precedes its cause.
     fn steps(&self, lines: Vec<Content>) -> Vec<Step> {
+        // `placed` has the steps for the sent messages, keyed by their positions in `lines`.
+        // `ended` has the messages that arrived or were lost at once, which those steps already
+        // show.
         let (mut placed, mut ended) = self.group_sent(&lines);
 
         // Every line that is not part of a group becomes a step of its own.
@@ -298,7 +305,8 @@ impl Timeline {
             let step = match line {
                 Content::Sent { .. } => continue,
                 Content::Ended { number, lost, .. } => {
-                    // Skip only the first end of a message. A duplicate gets a step of its own.
+                    // The network may deliver a message twice. The step that sends the message
+                    // shows only its first arrival or loss, so a duplicate gets a step of its own.
                     let is_already_shown = ended.remove(&number);
                     if is_already_shown {
                         continue;
