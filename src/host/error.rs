@@ -123,7 +123,8 @@ impl ServerError {
     }
 }
 
-/// Returns the instructions for a server that must rejoin its cluster, without the final full stop.
+/// Returns the text that tells the operator how to make a server with a corrupted log rejoin its
+/// cluster. The text has no final full stop, so that the caller can continue the sentence.
 ///
 /// The server cannot tell whether its cluster has other members, because the log that lists them is
 /// corrupted. So the text also says what to do in a single-server cluster.

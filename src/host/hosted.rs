@@ -48,12 +48,14 @@ type LoadServices = fn(
 /// What a state machine adds to its process: routes, metrics and background tasks. The default
 /// methods add nothing, so the process then serves only the routes that administer the cluster.
 pub trait Services: Send + Sync {
-    /// Passes the archive to these services before the server starts. Not called if the server has
-    /// no archive.
+    /// Passes the archive, which is the cluster's continuous backup in an object store, to these
+    /// services before the server starts. Not called if the server has no archive. The file store
+    /// uses this to notice that it has started on an empty volume, although the archive has data.
     ///
-    /// `identity` returns the string that uniquely identifies this cluster's series in the archive.
-    /// Its result is valid only once the server has had a leader. `is_log_empty` says whether the
-    /// server starts with an empty Raft log.
+    /// - `identity` returns the string that distinguishes this cluster's restore points from those
+    ///   of other clusters in the archive. Its result is valid only once the server has had a
+    ///   leader.
+    /// - `is_log_empty` says whether the server starts with an empty Raft log.
     fn before_start(
         &self,
         _archive: Archive,
@@ -63,12 +65,14 @@ pub trait Services: Send + Sync {
         Box::pin(async { Ok(()) })
     }
 
-    /// Returns whether clients may use the native port now.
+    /// Returns whether clients may use the native port (jangada's binary protocol) now. The file
+    /// store refuses them while the cluster may have to be restored from the archive.
     fn admits_native_clients(&self) -> bool {
         true
     }
 
-    /// Returns the handler of the requests to one port. Each worker calls this on its own thread.
+    /// Returns the handler of the requests to one port. Each thread of the HTTP server calls this
+    /// with its own `worker`, which by itself serves only the routes that administer the cluster.
     fn responder(&self, _port: Port, worker: Worker, _server: &ReplicaHandle) -> Rc<dyn Responder> {
         Rc::new(worker)
     }

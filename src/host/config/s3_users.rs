@@ -4,6 +4,9 @@
 //! The secret key of such a user is not replicated: it stays in the memory of the servers that have
 //! it in their settings. No error message of this module shows a secret, or a word that may be a
 //! misplaced secret.
+//!
+//! The settings come from `Layers`, which merges the flags, the environment variables and the
+//! configuration file into one map from a setting's name to its value.
 
 use std::fmt;
 
@@ -120,6 +123,7 @@ fn check_secret(text: &str) -> Result<String, String> {
 
 /// Parses the text of the file `s3-users`, and appends its users to `users`.
 fn add_users(users: &mut Vec<S3User>, text: &str) -> Result<(), String> {
+    // The limit applies to the file alone, so the user of `s3-access-key` does not count.
     let max_users = users.len() + MAX_USERS;
     for (number, line) in (1..).zip(text.lines()) {
         let is_blank_or_comment = words(line).next().is_none_or(|first| first.starts_with('#'));
@@ -149,6 +153,8 @@ fn add_users(users: &mut Vec<S3User>, text: &str) -> Result<(), String> {
 fn parse_user(line: &str) -> Result<S3User, String> {
     let (id, rest) = first_word(line);
     let mut key = KeyRequest::new(check_id(id)?);
+
+    // If the secret was left out, a word such as `write=media` must not be taken for the secret.
     let rights_follow_id = ["read=", "write=", "admin="]
         .iter()
         .any(|prefix| rest.to_ascii_lowercase().starts_with(prefix));

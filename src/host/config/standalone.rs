@@ -1,5 +1,8 @@
 //! The setting `standalone` runs a cluster of one server without any preparation. This module gives
 //! such a server its defaults, and `bootstrap/standalone.rs` creates its data directory.
+//!
+//! `Layers` holds the merged settings. It maps the name of each setting to `(value, origin)`, where
+//! the *origin* is a text that says where the value came from, such as `--id` or `default`.
 
 use std::path::{Path, absolute};
 
@@ -15,8 +18,7 @@ use super::values::toml_string;
 pub const STANDALONE_SECRET: &str = "s3-secret";
 /// The configuration file in the data directory that records the settings of the last start.
 pub const STANDALONE_SETTINGS: &str = "last-settings.toml";
-/// Each setting is stored with its *origin*, a text that says where its value came from. This is
-/// the origin of the defaults that this module adds.
+/// The origin of the defaults that this module adds.
 const ORIGIN: &str = "from `standalone`";
 
 /// The choices that a standalone server makes for itself, because the operator has not set the
@@ -37,6 +39,7 @@ impl Layers {
     /// Adds the defaults of a standalone server, if `standalone` is set. Explicit settings are
     /// kept.
     pub(super) fn add_standalone_defaults(&mut self) {
+        // An invalid value counts as off here. The method `standalone` reports the error.
         if !self.required("standalone", boolean).unwrap_or(false) {
             return;
         }

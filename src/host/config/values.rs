@@ -18,8 +18,9 @@ use crate::environment::Environment;
 
 /// Quotes a text as a TOML string. Invisible characters and control characters are escaped.
 pub fn toml_string(text: &str) -> String {
-    // `escape_debug` leaves a printable character as it is, with the exception of quotes and
-    // backslashes. A single quote needs no escape in TOML.
+    // `escape_debug` serves as the test for a printable character: it yields such a character
+    // unchanged, so its length is 1. It also escapes the single quote, which needs no escape in
+    // TOML, and is therefore tested separately.
     let escaped = text.chars().map(|character| match character {
         '"' | '\\' => format!("\\{character}"),
         _ if character == '\'' || character.escape_debug().len() == 1 => character.to_string(),
@@ -35,6 +36,7 @@ pub(super) fn is_word(text: &str, word: &str) -> bool {
 
 /// Parses a list of host names, each as it appears in a `Host` header, but without the port.
 pub(super) fn hosts(text: &str) -> Result<Vec<String>, String> {
+    // A `:` or `/` indicates a port or a URL, except in an IPv6 address.
     let is_host = |word: &str| !word.contains([':', '/']) || word.parse::<IpAddr>().is_ok();
     words_like("example.org", text, is_host)
 }
@@ -83,10 +85,12 @@ pub(super) fn workers(text: &str) -> Result<usize, String> {
     const MOST: usize = 256;
 
     if is_word(text, "auto") {
-        // Use half of the processors, and at most four, because every request also takes time on
-        // the single thread that runs Raft. Two processors still get two workers: a request takes
-        // longer on its worker than on that thread, so a single worker would be the bottleneck and
-        // leave part of the second processor idle.
+        // Use one worker for every two processors, but at most four workers. More would not help,
+        // because every request also takes time on the single thread that runs Raft.
+        //
+        // Two or three processors still get two workers. A request takes longer on its worker than
+        // on the Raft thread, so a single worker would be the bottleneck, and would leave part of
+        // the second processor idle.
         let processors = Environment::system().threads.processors();
         return Ok((processors / 2).clamp(processors.min(2), 4));
     }
@@ -145,6 +149,7 @@ pub fn log_filter(text: &str) -> Result<String, String> {
         None => is_level(part) || part.starts_with("jangada"),
     };
     match parts.iter().find(|part| !is_valid(part)) {
+        // Append the `/PATTERN`, if there is one, unchanged.
         None => Ok(parts.join(",") + &text[levels.len()..]),
         Some(wrong) => Err(format!(
             "`{wrong}` has no valid level: use off, error, warn, info, debug or trace, or one of \

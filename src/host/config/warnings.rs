@@ -17,8 +17,10 @@ const PLAUSIBLE_BYTES: u64 = 1024;
 impl Layers {
     /// Returns a warning for each setting that is probably a mistake.
     pub fn warnings(&self) -> Vec<String> {
+        // Begin with the durations such as `2M`, which could mean months or minutes.
         let mut warnings = months_warnings(self);
         for key in KEYS {
+            // `origin` says where the value came from, such as `--id` or `default`.
             let Some((text, origin)) = self.0.get(key.name) else { continue };
 
             // Choose the check by the name of the setting, or by the placeholder for its value in
@@ -29,7 +31,8 @@ impl Layers {
                     "other hosts cannot connect to this address: use this host's name or IP address"
                         .to_owned()
                 }),
-                // An environment variable overrides the archive in the configuration file.
+                // The origin ends with `OVERRIDES_FILE` if an environment variable has replaced a
+                // different archive in the configuration file.
                 ("archive", _) => origin.ends_with(OVERRIDES_FILE).then(|| {
                     "`jangada cluster env` may have set this variable for another cluster: unset it and \
                      JANGADA_ARCHIVE_KEY"

@@ -35,7 +35,8 @@ pub struct Environment {
     pub files: Arc<dyn FileSystem>,
     /// Returns the time of the wall clock, counted from the Unix epoch.
     pub clock: Arc<dyn Fn() -> Duration + Send + Sync>,
-    /// Returns a new random uuid. A server also derives its seed from such a uuid.
+    /// Returns a new random uuid. A server also derives the seed for its random choices from such a
+    /// uuid.
     pub random: Arc<dyn Fn() -> Uuid + Send + Sync>,
     /// Runs work that may block.
     pub threads: Arc<dyn Threads>,
@@ -90,7 +91,8 @@ pub trait FileSystem: Send + Sync {
     /// Returns the hash of the program that is running, if its file can be read.
     fn executable_hash(&self) -> Option<blake3::Hash>;
 
-    /// Begins a recording of the Raft core's inputs, which may grow to `limit` bytes.
+    /// Opens the *black box* in `folder`: a recording of the Raft core's inputs, from which an
+    /// incident can be replayed. The recording may grow to `limit` bytes.
     fn open_black_box(
         &self,
         folder: &Path,
@@ -143,9 +145,10 @@ pub trait Threads: Send + Sync {
     /// Runs a job once. The future completes when the job has ended.
     fn run_blocking(&self, job: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()>;
 
-    /// Runs a job at once, and then after each pause of `interval`, until the returned trigger is
-    /// dropped. Calling the trigger ends the current pause early. The job's argument is true for a
-    /// run that the trigger has caused.
+    /// Runs a job now, and then repeatedly, with a pause of `interval` between the runs.
+    ///
+    /// Returns a function, the *trigger*. Calling the trigger ends the current pause early, and the
+    /// job's argument is then true. Dropping the trigger stops the repetition.
     fn repeat(
         &self,
         name: &str,

@@ -59,7 +59,8 @@ pub trait Admin: Send + Sync + 'static {
     /// Returns what the server knows of its own health. Contacts no other server.
     fn checkup(&self) -> AdminFuture<'_, Checkup>;
 
-    /// Returns the incidents that no administrator has dismissed.
+    /// Returns the incidents that no administrator has dismissed. An incident is a past event that
+    /// needs attention, such as a disk that has lost data.
     fn open_incidents(&self) -> Option<&OpenIncidents> {
         None
     }
@@ -79,14 +80,17 @@ pub trait Admin: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Asks the connected members whether the cluster still has its data. Returns true if one of
-    /// them has an archive configured, and knows that the cluster need not be restored from it.
+    /// Asks the connected members whether the cluster still has its data.
+    ///
+    /// A server with an empty data directory cannot tell whether only its own disk is new, or the
+    /// whole cluster has lost its data and must be restored from the archive. Returns true if a
+    /// member has an archive configured, and knows that no restore is needed.
     fn has_peer_with_data(&self) -> AdminFuture<'_, bool> {
         Box::pin(async { Ok(false) })
     }
 
-    /// Returns whether the cluster's feature level allows commands that record the author of a
-    /// change, which means that all servers support them.
+    /// Returns whether commands may record the author of a change. They may once the cluster's
+    /// feature level guarantees that all servers understand such commands.
     fn keeps_authors(&self) -> bool {
         false
     }
@@ -104,8 +108,8 @@ pub trait Admin: Send + Sync + 'static {
     /// Makes this server take a snapshot.
     fn snapshot(&self);
 
-    /// Injects a fault into the server's links, with an order as at the console (`cut S1 -> S2`).
-    /// Refused unless the server was started with chaos allowed.
+    /// Injects a fault into the connections to other servers. `order` is a console command, such as
+    /// `cut S1 -> S2`. Refused unless the server was started with the setting `chaos`.
     fn chaos(&self, order: String) -> AdminFuture<'_, ()>;
 
     /// Answers a question as at the console (`why no-leader`), from the server's recorded history.
@@ -117,8 +121,9 @@ pub trait Admin: Send + Sync + 'static {
         None
     }
 
-    /// Returns the bootstrap ID, once the server knows it. A cluster that an older release
-    /// has bootstrapped has none.
+    /// Returns the bootstrap ID, once the server knows it. This ID distinguishes two clusters that
+    /// were bootstrapped with the same configuration. A cluster that an older release has
+    /// bootstrapped has none.
     fn founding(&self) -> Option<Uuid> {
         None
     }
@@ -155,7 +160,8 @@ pub trait MachineAdmin: Send + Sync {
     /// Asks the members for their versions of the state machine.
     fn versions(&self, server: &ReplicaHandle) -> oneshot::Receiver<MachineVersions>;
 
-    /// Raises the active version of the state machine.
+    /// Raises the active version of the state machine. The error, `Missed`, says whether nothing
+    /// was changed, or the change may have begun.
     fn raise(&self, server: &ReplicaHandle, version: u32) -> oneshot::Receiver<Result<(), Missed>>;
 
     /// Streams a backup. An error ends the stream.

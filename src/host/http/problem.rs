@@ -256,17 +256,22 @@ impl Problem {
         }
     }
 
-    /// Creates the problem for a request that the file store has refused. This differs from `new`
-    /// only for the code `store_full`, which here means that a limit of the store is reached, and
-    /// not that a disk is full. `is_final` treats the two cases differently.
+    /// Creates the problem for a request that the file store has refused.
+    ///
+    /// This differs from `new` only for the code `store_full`, which has two possible causes. With
+    /// `new`, it means that a disk is full, which is temporary. Here it means that a configured
+    /// limit of the store is reached, so a retry gets the same refusal (see `is_final`).
     pub fn by_store(code: Code, detail: impl Into<String>) -> Self {
         let mut problem = Self::new(code, detail);
         problem.0.is_over_limit = true;
         problem
     }
 
-    /// Returns whether a retry under the same idempotency key must get this refusal again. Returns
-    /// false for a temporary problem, and for a request that did not arrive completely.
+    /// Returns whether a retry of the request must get this refusal again.
+    ///
+    /// A client marks all attempts of one request with the same *idempotency key*, and the server
+    /// saves a final refusal under that key. A problem is not final if it is temporary, or if the
+    /// request did not arrive completely, so that a retry may still succeed.
     pub fn is_final(&self) -> bool {
         match self.code {
             Code::StoreFull => self.is_over_limit,
@@ -329,8 +334,10 @@ impl Problem {
     }
 
     /// Turns `no_such_file` into `precondition_failed` if `has_date` is true, which means that the
-    /// request had `If-Unmodified-Since`. This is for requests that normally create a missing file:
-    /// they fail on a missing file only because of that condition.
+    /// request had `If-Unmodified-Since`.
+    ///
+    /// This is for requests such as `PUT`, which normally create a missing file. With that header,
+    /// they require the file to exist. The error should then name the condition as the cause.
     pub fn or_failed_date(self, has_date: bool) -> Self {
         match self.code {
             Code::NoSuchFile if has_date => Self::new(Code::PreconditionFailed, &self.detail),
@@ -349,6 +356,9 @@ impl Problem {
     /// fails if that arm covers any existing variant, so the arm is unreachable.
     #[deny(clippy::wildcard_enum_match_arm)]
     fn from_client_error(error: &ClientError) -> Self {
+        // `Refused` is a refusal of the file store. `NotDone` means that the cluster has not
+        // carried out the request. `Source` is a failure to read the content of an upload, and
+        // `Sink` a failure to write the content of a download.
         let code = match error {
             ClientError::Refused(refusal) => refusal_code(refusal),
             ClientError::NotDone(reason) => match reason {
@@ -444,15 +454,20 @@ fn refusal_detail(refusal: &jangada_files::Refusal) -> String {
         jangada_files::Refusal::NoSuchFile { file } => {
             format!("no file is named `{}`", file.escape_debug())
         }
+        // This server has encoded the command itself. If the leader cannot decode it, the leader
+        // runs an older release.
         jangada_files::Refusal::Malformed { .. } => {
             "the leader runs an older version that does not support this request: upgrade all \
              servers, then run `jangada upgrade --raise`"
                 .to_owned()
         }
-        // This server sends the commands of its HTTP clients in a session of its own. If the
-        // cluster evicts that session, the server opens a new one for the next request. The data
-        // that an upload had staged in the old session is then gone, and the rest of the upload may
-        // be in the new session. So all three refusals have the same cause.
+        // These three refusals have the same cause: the cluster has evicted this server's session.
+        //
+        // A session is the cluster's record of one client. This server sends the commands of all
+        // its HTTP clients in a session of its own, which also holds the data of unfinished
+        // uploads. After an eviction, the server opens a new session for the next request. An
+        // upload that was in progress has then lost its earlier data, so the store finds either no
+        // such upload or an incomplete one.
         jangada_files::Refusal::SessionExpired { .. }
         | jangada_files::Refusal::NoSuchUpload { .. }
         | jangada_files::Refusal::UploadIncomplete { .. } => {
@@ -520,8 +535,9 @@ fn refusal_code(refusal: &jangada_files::Refusal) -> Code {
         Files::Corrupted { .. } => Code::Damaged,
         Files::KeyReused { .. } => Code::KeyReused,
         Files::KeyForgotten { .. } => Code::KeyForgotten,
-        // The session in which this server sends its commands, or data that it had staged, was
-        // evicted or has reached a limit. The request can be retried.
+        // The cluster has evicted this server's session or the data of an unfinished upload (see
+        // `refusal_detail`), or a limit on the work in progress is reached. The request can be
+        // retried.
         Files::SessionExpired { .. }
         | Files::NoSuchUpload { .. }
         | Files::UploadIncomplete { .. }

@@ -130,6 +130,7 @@ fn connection_service(
     let http = HttpService::build()
         .graceful_shutdown_signal(move || stopping())
         .client_request_timeout(shared.config.limits.header_timeout)
+        // Give a refused client time to finish sending its body, and to read the response.
         .client_disconnect_timeout(LINGER)
         .keep_alive(shared.config.limits.keep_alive)
         .on_connect_ext(|stream: &Connection, data| {
@@ -160,6 +161,7 @@ async fn connect(
     shared: Arc<Shared>,
     refusal_format: RefusalFormat,
 ) -> Result<(Connection, Protocol, Option<SocketAddr>), DispatchError> {
+    // Drop the connection if the client's host has too many already.
     let permit = ConnectionPermit::acquire(shared, peer.ip())?;
     let stream = match tls {
         None => MaybeTlsStream::Left(socket),

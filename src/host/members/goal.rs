@@ -5,6 +5,10 @@
 //! the server repeatedly asks the current leader for the state, and requests the remaining steps
 //! until the goal is reached. These requests are called *orders*, and the `Relay` carries them to
 //! the leader. The leader answers each order with a `Report` of its membership configuration.
+//!
+//! A membership change passes through several configurations. For example, a new server first
+//! catches up with the log, and only then becomes a voter. The `future_voters` of a configuration
+//! are the voters once the change in progress is complete.
 
 use std::time::Duration;
 
@@ -34,10 +38,10 @@ pub enum Missed {
     Unfinished(String),
 }
 
-/// How long a change may make no progress.
+/// How long to wait for a change that makes no progress, before giving up.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a change waits for a server that refuses connections, and for the local server to learn
-/// what the leader has reported.
+/// Limits two shorter waits: for a new member whose connection is being refused, and for the local
+/// server to learn of a change that the leader has reported as complete.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -64,12 +68,14 @@ impl Goal {
         match self {
             Self::Voter(id, _) => future_voters.contains(id),
             Self::Gone(id) => !future_voters.contains(id) && !members.learners().contains(id),
+            // A configuration does not show a leadership transfer in progress.
             Self::Leader(_) => false,
         }
     }
 
     /// Returns the order that makes the leader work towards this goal.
     fn order(&self) -> Order {
+        // With `expected: None`, the leader applies the change to whatever configuration it has.
         let request = |change| ChangeRequest { change, expected: None };
         match self {
             Self::Voter(id, address) => {
@@ -140,6 +146,7 @@ impl Relay {
             return Err(format!("there is no connection to {id} at {address}: {why}"));
         }
 
+        // Store the new address on disk, so that it is still known after a restart.
         self.book.save().await;
         Ok(())
     }
@@ -173,7 +180,8 @@ impl Relay {
                 Some(report) if goal.is_planned(&report.configuration) => {
                     has_begun = true;
                     was_committed = was_committed || report.is_committed;
-                    // A new member may take a long time to fetch a large state.
+                    // A new member may take a long time to fetch a large state. That counts as
+                    // progress, so postpone the deadline.
                     if let Goal::Voter(id, _) = goal
                         && self.is_catching_up(*id, &report)
                     {
@@ -192,6 +200,7 @@ impl Relay {
                 }
                 // The leader's configuration does not show the change, so send the order (again).
                 Some(report) => match self.ask(report.leader, goal.order()).await {
+                    // The leader has started the change, or may have.
                     Ok(_) | Err(Declined::Unknown) => {
                         has_begun = true;
                         format!(

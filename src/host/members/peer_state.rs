@@ -1,5 +1,6 @@
-//! Lets a file server ask a peer for local state that the log does not record, such as the history
-//! of its wall clock. A server that is new, or was down, needs this state to agree with the others.
+//! Lets a file server ask a peer for local state that the log does not record. A server that is
+//! new, or was down, needs this state to agree with the others. For example, it has missed some
+//! jumps of the wall clock, and must learn of them so that files do not expire early.
 //!
 //! The server asks with an ordinary read request, whose query is the fixed bytes [`QUESTION`]. The
 //! peer intercepts that request if it comes from a server, so that it does not reach the state
@@ -21,9 +22,12 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct PeerState {
-    /// The encoded history of the server's clocks.
+    /// The server's encoded `ClockHistory`, which records its downtime and the jumps of its wall
+    /// clock.
     pub(crate) clocks: String,
-    /// Whether the server has an archive, and has no reason to wait for a restore from it.
+    /// Whether the server has an archive configured, and knows that the cluster need not be
+    /// restored from it. This tells a peer with an empty data directory that only its own disk is
+    /// new, and that the cluster has not lost its data.
     pub(crate) has_its_data: bool,
 }
 
@@ -39,6 +43,7 @@ pub(crate) fn intercept(
             if query == QUESTION && matches!(caller.from(), Role::Server(_)) =>
         {
             let json = serde_json::to_vec(&state()).expect("invariant: text and flags serialize");
+            // The answer does not come from the log, so its index is a placeholder.
             caller.answer(Ok(Response { index: Index(0), answer: json.into() }));
         }
         (delivery, _) => server(delivery),
@@ -48,6 +53,8 @@ pub(crate) fn intercept(
 /// Asks a peer for its state. Returns `None` if the peer does not respond, and an empty state if
 /// the peer runs an older release that does not understand the question.
 pub(crate) async fn ask(server: &ReplicaHandle, peer: ServerId) -> Option<PeerState> {
+    // A proposer sends requests to one server. A stale read is answered by that server itself, even
+    // if it is not the leader.
     let proposer = server.proposer(peer);
     let question = proposer.query(Bytes::from_static(QUESTION), Consistency::Stale);
     let response = tokio::time::timeout(TIMEOUT, question).await.ok()?.ok()?;

@@ -1,9 +1,11 @@
 //! Forwards administrative commands (*orders* in the code) to the leader, over the connections
 //! between servers.
 //!
-//! A file server forwards such commands by HTTP, with the token of its client. But a program that
-//! embeds a node has no token, and the HTTP ports of its servers may listen on loopback only. So a
-//! node sends an order as a write request whose payload begins with [`MARK`]. No command of a
+//! A file server forwards such commands by HTTP, with the token of its client. That does not work
+//! for a *node*, a server that a program embeds to run a custom state machine. The program has no
+//! token, and the HTTP ports of its servers may listen on loopback only.
+//!
+//! So a node sends an order as a write request whose payload begins with [`MARK`]. No command of a
 //! client begins with those bytes. The receiver accepts an order only from a server, and intercepts
 //! it before it can reach the log or the state machine.
 
@@ -77,8 +79,8 @@ pub(crate) struct Relay {
 /// Wraps `server`, the function that receives everything that arrives on the native port. Returns
 /// the wrapper, and a channel for `Relay::serve`.
 ///
-/// If `is_on` is true, the wrapper diverts the orders of other servers to the channel. It passes
-/// everything else on to `server`.
+/// `is_on` is true for a node, and false for a file server. If it is true, the wrapper diverts the
+/// orders of other servers to the channel. It passes everything else on to `server`.
 pub(crate) fn intercept<F: Fn(Delivery) + Send + Sync>(
     is_on: bool,
     server: F,
@@ -90,6 +92,7 @@ pub(crate) fn intercept<F: Fn(Delivery) + Send + Sync>(
         {
             match orders.try_reserve() {
                 Ok(permit) => permit.send((caller, bytes.slice(MARK.len()..))),
+                // The queue is full or closed. This error tells the sender that nothing was done.
                 Err(_) => caller.answer(Err(CallError::Unreachable)),
             }
         }
@@ -115,6 +118,7 @@ impl Order {
 
 /// Sends the response to an order.
 pub(crate) fn respond(caller: Caller, response: &Result<Report, Declined>) {
+    // An order does not enter the log, so the index is a placeholder.
     caller.answer(Ok(Response { index: Index(0), answer: encode(&[], response) }));
 }
 
@@ -124,6 +128,7 @@ impl Relay {
         while let Some((caller, order)) = calls.recv().await {
             let answer = match serde_json::from_slice(&order) {
                 Ok(order) => self.carry_out(order).await,
+                // The sender must run a newer release, which has more kinds of orders.
                 Err(_) => Err(Declined::Impossible(format!(
                     "{} does not support this command: upgrade it",
                     self.handle.id()
@@ -158,6 +163,8 @@ impl Relay {
         if server == self.handle.id() {
             return self.carry_out(order).await;
         }
+
+        // `propose` sends a write request, which `intercept` diverts at the other server.
         let proposer = self.handle.proposer(server);
         match tokio::time::timeout(TIMEOUT, proposer.propose(encode(MARK, &order))).await {
             Ok(Ok(response)) => {
@@ -181,6 +188,7 @@ impl Relay {
             Order::Report => {}
             Order::Change(request, address) => {
                 if let Some((id, address)) = address {
+                    // Do not replace an address that works.
                     if !self.peers.is_connected(id) {
                         self.peers.set_address(id, address);
                     }
@@ -192,6 +200,7 @@ impl Relay {
             Order::HandOver(to) => self.handle.hand_over(to).await?,
         }
 
+        // `configured_at` is the log index of the leader's latest configuration.
         let is_committed = raft.configured_at <= raft.commit_index;
         Ok(Report { leader: own_id, configuration: raft.configuration, is_committed })
     }

@@ -4,15 +4,18 @@
 //! new member whose addition this server has not seen yet. To tell the two apart, each server
 //! stores the removals that it has seen, and learns the rest from the other members.
 //!
+//! For this, the servers regularly exchange *rosters*. A roster lists the members of the sender's
+//! latest configuration, and the removals that the sender knows of.
+//!
 //! A removed server can be added again. Suppose that S1 has seen the removal of S3, but has missed
-//! that S3 was added again. S1 then *confirms* S3 as a member in either of two cases:
+//! that S3 was added again. S1 cannot simply believe what S3 says about itself. It *confirms* S3 as
+//! a member on either of two kinds of evidence:
 //!
-//! - Another server lists S3 as a member, and that server is itself a member or was never removed.
-//! - S3 presents S1's current [ticket](super::tickets). A ticket is a random secret that only
-//!   members learn, and that each server replaces after every removal.
-//!
-//! Servers exchange all this as *rosters*. A roster has a server's current members, the removals
-//! that it knows of, and its tickets.
+//! - The roster of a *trusted* server lists S3 as a member. S1 trusts the members of its own
+//!   configuration, and any server whose removal it has never heard of.
+//! - The roster of S3 contains S1's current [ticket](super::tickets). A ticket is a random secret
+//!   that a server issues anew after every removal, and that only members receive, in rosters. So
+//!   if S3 knows the ticket, it has been a member since the last removal that S1 knows of.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -109,7 +112,8 @@ impl RemovedServers {
     }
 
     /// Returns a function that says whether this server has committed the removal of the server
-    /// `id`, and no later addition of it.
+    /// `id`, and no later addition of it. The function reads the current state at each call, so a
+    /// request that has had to wait can be checked again just before its response.
     pub(crate) fn has_left(&self, id: ServerId) -> impl Fn() -> bool + use<> {
         let state = self.state.clone();
         move || {
@@ -130,6 +134,7 @@ impl RemovedServers {
         latest_members: impl Fn() -> Option<(Index, Vec<ServerId>)>,
         on_removal: impl Fn(ServerId),
     ) {
+        // The text that is in the file, and the removals that need not be reported again.
         let mut saved = lock(&self.state).stored();
         let mut logged = lock(&self.state).own.removed.clone();
         loop {
@@ -150,6 +155,8 @@ impl RemovedServers {
                 );
             }
 
+            // Send this server's roster, and merge the latest roster of each peer. `ticket_secret`
+            // shortens a secret while the cluster may have old servers that cannot carry 64 bits.
             let others = peers.exchange_rosters(&own_roster);
             let new_secret = || peers.ticket_secret(self.random_number());
             lock(&self.state).merge(own_id, &others, new_secret);
@@ -209,6 +216,8 @@ impl State {
     /// other servers.
     fn roster_at(&mut self, index: Index, members: Vec<ServerId>) -> Roster {
         self.own.members = Servers::from_iter(members);
+        // Leave out the tickets that are newer than this configuration. One of its members may have
+        // been removed since, and must not learn them.
         Roster { tickets: self.tickets.for_members_at(index), ..self.own.clone() }
     }
 
@@ -228,7 +237,9 @@ impl State {
             self.tickets.learn(own_id, *id, roster);
         }
 
-        // Issue a new ticket after each removal, because the removed server knows the old one.
+        // Issue a new ticket after each removal, because the removed server knows the old one. This
+        // server may have just learned of the removal from a peer, or may have committed it since
+        // it issued its ticket. Without a ticket, `issued_at` is 0, so that any removal is later.
         let issued_at = self.tickets.0.get(&own_id).map_or(Index(0), |ticket| ticket.since);
         let has_learned_removal = removed.len() > removals_before;
         let has_committed_removal = issued_at < self.last_removal;
@@ -236,12 +247,13 @@ impl State {
             self.tickets.issue(own_id, self.recorded_index, new_secret());
         }
 
-        // Trust the member lists of members, and of servers that were never removed.
+        // Confirm the servers that a trusted peer lists as members. A peer is trusted if it is a
+        // member, or was never removed.
         let trusted = others.iter().filter(|(id, _)| members.contains(id) || !removed.contains(id));
         self.confirmed = trusted.flat_map(|(_, roster)| &roster.members).copied().collect();
 
-        // A server that shows this server's current ticket is believed about its own membership, if
-        // its roster lists it as a member.
+        // Also confirm each peer that presents this server's current ticket, and lists itself as a
+        // member. The ticket vouches only for that peer, and not for the others that it lists.
         let proven = others.iter().filter(|(_, roster)| self.tickets.is_shown_by(own_id, roster));
         self.confirmed.extend(proven.filter_map(|(id, roster)| roster.members.get(id)));
     }

@@ -4,8 +4,11 @@
 //! The platform writes the replica count to a file, which the setting `replicas-file` names. An
 //! update of that file reaches each server at a different time, on Kubernetes about a minute late.
 //! If the voters simply followed the file, successive leaders with different counts would undo each
-//! other's changes. So a running server is added and kept whatever the file says. The file is used
-//! only to confirm that a server that is not running is gone for good.
+//! other's changes. So the leader adds and keeps every running server, whatever the file says.
+//!
+//! The file only tells a server that is gone for good from one that is merely down. The replicas
+//! have the IDs from 1 to the count. With a count of 3, for example, S4 is removed once it stops
+//! running, whereas S3 stays a voter even while it is down.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -62,6 +65,7 @@ async fn change_voters(
     let connected = peers.known().into_iter().filter(|id| peers.is_connected(*id));
     let running = connected.chain([handle.id()]).collect();
     let voters = wanted_voters(&seen.raft.configuration, &running, replicas);
+    // `future_voters` are the voters once any change in progress is complete.
     if voters == seen.raft.configuration.future_voters() {
         return Ok(());
     }

@@ -38,6 +38,7 @@ impl Environment {
             clock: Arc::new(|| SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()),
             random: Arc::new(Uuid::new_v4),
             threads: Arc::new(OperatingSystem),
+            // `SILENCE` is the timeout for an object store that neither accepts nor sends a byte.
             buckets: Arc::new(|location, credentials| open_bucket(location, credentials, SILENCE)),
             archive_timeouts: RetryTimeouts::of(ARCHIVE_TIMEOUT),
             blob_bytes: BLOB_BYTES,

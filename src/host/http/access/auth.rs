@@ -71,7 +71,8 @@ impl AuthContext {
             return Err(Problem::new(Code::HostRefused, detail));
         }
 
-        // The host must be a name of this server, which defeats DNS rebinding.
+        // The host must be a name of this server. This defeats DNS rebinding, in which a malicious
+        // site makes its own domain resolve to this server.
         let host = request_host(request)?;
         if !takes_any_host
             && let Some(host) = host
@@ -188,7 +189,7 @@ impl AuthContext {
     }
 
     /// Returns the name of the token, or `""` if there is none. Each such name has its own
-    /// namespace of idempotency keys.
+    /// namespace of idempotency keys, the IDs by which the server recognizes a client's retries.
     pub fn owner(&self) -> &str {
         self.token.as_ref().map_or("", |token| &token.name)
     }

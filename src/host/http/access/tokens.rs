@@ -40,8 +40,10 @@ struct Sources {
     replicated: Vec<BearerToken>,
     /// The log index at which `replicated` was read.
     replicated_index: u64,
-    /// Whether the server is known to have missed no revocation: a leader has confirmed the
-    /// replicated tokens, and the server has been ready ever since.
+    /// Whether `replicated` is known to include every revocation. A server that is down or
+    /// disconnected may miss one, and would then accept a revoked token. So this is true only if a
+    /// leader has confirmed the replicated tokens, and the server has passed its readiness check
+    /// ever since.
     is_current: bool,
     /// The tokens that are valid now: those of both sources, without the revoked ones.
     accepted: Vec<Arc<Token>>,
@@ -59,10 +61,12 @@ pub struct Token {
     /// The token's own limit of requests per second. With `None`, the server's default applies.
     rate: Option<u32>,
     limiter: RateLimiter,
+    /// Identifies the token in the replicated state. It is derived from `hash`.
     id: TokenId,
     /// Set when the token is revoked, removed or changed, so that requests in progress can notice.
     is_withdrawn: AtomicBool,
-    /// Limits the number of concurrent watches with this token.
+    /// Limits the number of concurrent watches with this token. A watch is a request whose response
+    /// streams the changes to files.
     pub(crate) watches: Arc<Semaphore>,
 }
 
@@ -75,8 +79,11 @@ enum Hash {
 }
 
 /// Limits requests per second with the token-bucket algorithm, where "token" has nothing to do with
-/// bearer tokens. A full bucket allows a burst of one second's worth of requests. The level is
-/// `None` until the first request.
+/// bearer tokens.
+///
+/// The bucket holds time. It fills as time passes, up to one second, and each request takes some
+/// time out. At 100 requests per second, a request costs 10 ms, so a full bucket allows a burst of
+/// 100 requests. The level is `None` until the first request, which finds the bucket full.
 #[derive(Debug, Default)]
 pub struct RateLimiter(Mutex<Option<Level>>);
 
@@ -300,14 +307,17 @@ impl Token {
         self.scope.as_deref()
     }
 
-    /// Returns the token's scope for the native port. Native clients choose their own session IDs,
-    /// so one client could use the session of another. To prevent that, the scope names this token
-    /// as its owner, which gives the token its own namespace of sessions.
+    /// Returns the token's scope for the native port.
+    ///
+    /// The cluster stores a client's responses in a *session*, to answer its retries. Native
+    /// clients choose their own session IDs, so one client could use the session of another. To
+    /// prevent that, `with_owner` gives this token its own namespace of sessions.
     pub(crate) fn native_scope(&self) -> Option<Scope<'_>> {
         self.scope().map(|scope| Scope::new(scope).with_owner(self.id))
     }
 
-    /// Returns the author of the changes that are made with this token.
+    /// Returns the author to record for the changes that are made with this token. `via` is the
+    /// protocol that the client uses, and `address` is the client's address.
     pub fn as_author(&self, via: Via, address: Option<IpAddr>) -> Author<'_> {
         Author::new(via, &self.name, address).with_token(self.id)
     }
@@ -367,7 +377,8 @@ impl Token {
         is_valid.then_some(number)
     }
 
-    /// Returns the owner whose memory quota is charged for the body of a request with this token.
+    /// Returns the client whose memory quota is charged for the body of a request. Each token has
+    /// its own quota, and all requests without a token share one.
     pub fn owner_of_request(token: Option<&Self>) -> Owner {
         token.map_or(Owner::WithoutToken, |token| Owner::token(&token.name))
     }

@@ -8,8 +8,9 @@
 //! first call fails. The first call goes to `start`, which runs the handler until it reads the
 //! body. The second call goes to `resume`, which continues the same handler.
 //!
-//! A request without a body always gets `100 Continue`. Otherwise boto3 would keep the status of
-//! the response, and wrongly apply it to the next response, too.
+//! A request without a body always gets `100 Continue`, for the sake of boto3, the AWS SDK for
+//! Python. If boto3 gets a final response instead, it keeps that status, and wrongly applies it to
+//! the next response, too.
 
 use std::cell::Cell;
 use std::future::{poll_fn, ready};
@@ -57,6 +58,7 @@ where
 {
     let payload = request.take_payload();
     if matches!(payload, Payload::None) {
+        // There is no body. Let actix-http send `100 Continue`, and `resume` start the handler.
         return Box::pin(ready(Ok(request)));
     }
 

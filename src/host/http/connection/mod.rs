@@ -5,20 +5,26 @@
 //!
 //! - **Timeouts** for a client that never finishes the headers of a request, or that reads a
 //!   response byte by byte.
-//! - **Problem details** for input that is not HTTP: actix-web responds with a bare status, which
-//!   is replaced here.
-//! - **One request at a time.** actix-web reads all available input and parses every request in it
-//!   before it responds to the first. Each parsed request takes kilobytes of memory until then, and
-//!   anyone can send thousands of tiny requests, without a token. actix-web also frames each
-//!   response for the request that it has parsed last, so a pipelined `HEAD` would strip the body
-//!   from an earlier response. So the connection forwards input to actix-web in small pieces, and
-//!   only up to the end of one request. It forwards nothing while the client is not reading its
-//!   response.
+//! - **Helpful errors** for input that is not HTTP. actix-web answers such input by itself, with a
+//!   *bare response*: an error status without a body. The connection replaces that with a
+//!   *problem*, which is this server's error response with a code and an explanation.
+//! - **One request at a time**, even if the client *pipelines*, which means that it sends further
+//!   requests without waiting for the responses.
 //!
-//! Here, a *bare response* is an error response without a body that actix-web generates itself, and
-//! a *problem* is this server's error response. A *watch* is a request whose response streams
-//! changes until the client closes the connection. The handlers tell the connection about the
-//! current request through its [`RequestTracker`].
+//! actix-web reads all available input, and parses every request in it before it responds to the
+//! first. That does harm in two ways:
+//!
+//! - Each parsed request takes kilobytes of memory until it is answered, and anyone can send
+//!   thousands of tiny requests, without a token.
+//! - actix-web encodes each response for the request that it has parsed last. If a `HEAD` follows a
+//!   `GET`, the response to the `GET` would lose its body.
+//!
+//! So the connection forwards input to actix-web in small pieces, and only up to the end of one
+//! request. It forwards nothing while the client is not reading its response.
+//!
+//! The handlers tell the connection about the current request through its [`RequestTracker`]. For
+//! example, they say how much of a body they are waiting for, and whether the request is a *watch*,
+//! whose response streams changes until the client closes the connection.
 
 pub(crate) mod expect_continue;
 pub(crate) mod permit;
@@ -48,7 +54,8 @@ pub(crate) struct Connection {
     pub(crate) requests: Rc<RequestTracker>,
     read_timer: Timer,
     write_timer: Timer,
-    /// The bytes that were forwarded to actix-web since a read last returned `Pending`.
+    /// The bytes that were forwarded to actix-web since a read last returned `Pending`. actix-web
+    /// keeps reading until it gets `Pending`, so it has not processed these bytes yet.
     forwarded_bytes: u64,
     /// Input that was read, but may not be passed to actix-web yet. At most [`READ_BUDGET`] bytes.
     held: Bytes,
@@ -66,6 +73,7 @@ pub(crate) struct Connection {
     replacement: Bytes,
     /// Puts a problem into the form that the clients of this port understand.
     pub(crate) refusal_format: RefusalFormat,
+    /// Counts this connection towards the limit for the client's host.
     permit: ConnectionPermit,
 }
 
@@ -112,7 +120,7 @@ pub struct RequestTracker {
     wanted_body_bytes: Cell<u64>,
     /// Wakes the task that reads from the connection, once more input may be forwarded.
     blocked_reader: Cell<Option<Waker>>,
-    /// How long headers may take.
+    /// How long the client may take to send the headers of a request.
     header_timeout: Duration,
     /// The time within which the headers of the next request must be complete. It starts when a
     /// request has been handled, and restarts whenever a piece of the response is written.
@@ -177,6 +185,8 @@ impl Connection {
             wanted_body_bytes: Cell::new(0),
             blocked_reader: Cell::new(None),
             header_timeout: limits.header_timeout,
+            // Allow for a client that stalls on the previous response (`silence`), then stays idle
+            // (`keep_alive`), and then sends its next headers slowly.
             idle_timeout: limits.keep_alive + limits.silence + limits.header_timeout,
         };
         Self {
@@ -199,6 +209,9 @@ impl Connection {
     /// Records that `bytes` were written.
     fn on_written(&mut self, bytes: usize) {
         let waited = self.unblock();
+
+        // A client that has a lot left to read may accept nothing for longer. The kernel must not
+        // close the connection in that time, so adjust its timeout.
         let timeout = self.pace.on_written(bytes, waited);
         if timeout != self.system_timeout {
             self.system_timeout = timeout;
@@ -233,7 +246,8 @@ impl Connection {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let wanted_body_bytes = self.requests.wanted_body_bytes.get();
-        // Reset the count, so that it is zero if this call returns `Pending`.
+        // Take `forwarded_bytes`, so that the field is zero if this call returns `Pending`. A
+        // successful read sets it again at the end.
         let forwarded = mem::take(&mut self.forwarded_bytes);
         // Input that arrives while a request is being answered, and that its handler is not waiting
         // for, is treated as part of a later request.
@@ -247,8 +261,8 @@ impl Connection {
             return Poll::Pending;
         }
 
-        // Limit how much is passed on in a row. The budget depends on how much of a body a handler
-        // is waiting for.
+        // The budget is how many more bytes may be forwarded before actix-web must process what it
+        // has. It is small for headers, and larger while a handler is waiting for a body.
         let budget = match wanted_body_bytes {
             0 => READ_BUDGET.saturating_sub(forwarded),
             1..=LARGE_BODY_BYTES => {
@@ -283,6 +297,7 @@ impl Connection {
             // If bytes were just forwarded, they may be a whole request whose handler has not
             // started yet. This input would then belong to a later request, too.
             0 if is_for_later_request || forwarded > 0 => 0,
+            // The input is the headers of a new request.
             0 if !self.requests.is_body_refused.get() => before_second_request(input),
             // The input is a body, which a handler is waiting for or has refused.
             _ => input.len(),
@@ -302,6 +317,7 @@ impl Connection {
 
     /// Records input. Returns whether it makes the headers of a request too large.
     fn on_read(&mut self, input: &[u8]) -> bool {
+        // If no headers are partly received, this input may be the start of a new request.
         if self.requests.header_bytes.get() == 0 {
             self.arriving =
                 Arriving { is_head: input.starts_with(b"HEAD "), has_first_line: false };
@@ -369,7 +385,8 @@ impl RequestTracker {
         if waiting.0.has_ended.get() { None } else { Some(waiting) }
     }
 
-    /// Records that the handler of the latest request waits for `left` more bytes of its body.
+    /// Records that the handler of the latest request waits for `left` more bytes of its body. Does
+    /// nothing if the connection is already counting down the bytes of that body.
     pub(crate) fn read_body(&self, left: u64) {
         if self.wanted_body_bytes.get() == 0 {
             self.wanted_body_bytes.set(left);
@@ -383,6 +400,8 @@ impl RequestTracker {
         self.wanted_body_bytes.set(self.wanted_body_bytes.get().min(left));
     }
 
+    /// Returns whether a request is being answered. A watch is, even after its handler has
+    /// returned, because its response is still being streamed.
     fn is_answering(&self) -> bool {
         self.in_flight.get() > 0 || self.is_watch.get()
     }
@@ -425,6 +444,7 @@ impl Drop for InFlight {
         let RequestTracker { in_flight, deadline, idle_timeout, wanted_body_bytes, .. } = &*self.0;
         in_flight.set(in_flight.get() - 1);
         if in_flight.get() == 0 {
+            // The connection is idle now, so start the timeout for the next request.
             deadline.set(Some(Instant::now() + *idle_timeout));
             wanted_body_bytes.set(0);
         }
@@ -441,7 +461,7 @@ impl Drop for Waiting {
 impl Timer {
     /// Becomes ready at `at`, even if an earlier poll had another deadline.
     ///
-    /// If the deadline has moved forward in time, the inner `Sleep` is not reset at once. It first
+    /// If the deadline has been postponed, the inner `Sleep` is not reset at once. It first
     /// expires at the old deadline, and only then is it reset to `at`.
     fn poll_expired(&mut self, at: Instant, context: &mut Context<'_>) -> Poll<()> {
         let sleep = self.0.get_or_insert_with(|| Box::pin(sleep_until(at)));
@@ -568,7 +588,8 @@ impl AsyncWrite for Connection {
         match Pin::new(&mut this.io).poll_flush(context) {
             Poll::Pending => this.poll_write_stalled(context),
             flushed => {
-                // No output is pending, and time until the next response must not count as blocked.
+                // All output is sent, so writing is no longer blocked. Otherwise the idle time
+                // until the next response would count as a stall.
                 this.unblock();
                 flushed
             }

@@ -5,11 +5,14 @@
 //! of them: Linux waits until a sixteenth of its buffer is free. So a pause does not count as a
 //! stall while a slow client could still be reading what it was already sent.
 //!
-//! While writing is blocked, `ReadPace` keeps two allowances, and the client is disconnected only
-//! when both have run out:
+//! `ReadPace` grants a client two allowances for such a pause. While writing is blocked, the client
+//! is disconnected only when both have run out:
 //!
-//! - `read_by` is the time that the slowest permitted client needs for the bytes already sent.
-//! - `credit` allows short pauses, as long as the client keeps up a minimum average rate.
+//! - `read_by` allows the time to read the bytes already sent, at the slowest permitted speed. By
+//!   default, that speed is 96 KiB in 15 s, so a client that has accepted 960 KiB at once may pause
+//!   for 150 s.
+//! - `credit` allows short pauses, of up to 15 s by default. A pause uses up credit, and accepting
+//!   bytes earns it back, so the client must keep up a minimum average rate.
 
 use std::time::Duration;
 
@@ -59,12 +62,16 @@ impl ReadPace {
         let earned = Duration::from_secs_f64(bytes / self.min_bytes_per_second.max(1) as f64);
         self.credit = (self.credit.saturating_sub(waited) + earned).min(self.stall_timeout);
 
-        // Extend the time that the slowest client needs to read everything that was written.
+        // The *backlog time* is how long the slowest permitted client still needs to read
+        // everything that was written. Cap it, because the client's kernel accepts more data once
+        // the client has read `MAX_UNSEEN_BYTES`.
         let max_backlog_time = self.time_to_read(MAX_UNSEEN_BYTES);
         let backlog_time = self.read_by.saturating_duration_since(now) + self.time_to_read(bytes);
         self.read_by = now + backlog_time.min(max_backlog_time);
 
-        // Choose between only two timeouts, because each change costs a system call.
+        // The socket's timeout must not expire before the backlog time. Following that time exactly
+        // would cost a system call for each change, so use only two values: the normal timeout for
+        // a short backlog, and otherwise the longest backlog time.
         if backlog_time > self.stall_timeout / 2 { max_backlog_time } else { self.stall_timeout }
     }
 

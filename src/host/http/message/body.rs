@@ -28,7 +28,8 @@ use crate::config::limits::Limits;
 use crate::http::connection::{MAX_HEADER_BYTES, RequestTracker};
 use crate::http::problem::{Code, Problem};
 
-/// The most bytes of a file's content that a download fetches together with its metadata.
+/// The size of the first *page* of a download: the most bytes of a file's content that the download
+/// fetches from the store together with the file's metadata.
 pub(crate) const PAGE_BYTES: u64 = CHUNK_BYTES as u64;
 
 /// The least memory that a large upload needs: the chunk being read, and the chunk being hashed.
@@ -53,8 +54,9 @@ pub struct Body {
 }
 
 impl Body {
-    /// Opens the body of a request, which may have at most `limit` bytes. The limit is the same on
-    /// all servers, so a retry on another server is accepted if the first attempt was.
+    /// Opens the body of a request, which may have at most `limit` bytes. Callers pass a limit that
+    /// is the same on all servers, so that no server refuses the retry of a request that another
+    /// server has accepted.
     ///
     /// # Errors
     /// If the headers announce more bytes, a content encoding, a form, or a partial content.
@@ -105,6 +107,7 @@ impl Body {
         // `curl -C -` resumes an upload with `Content-Range`. The rest of the file would then
         // replace the whole file.
         let mut is_partial = headers.contains_key(CONTENT_RANGE);
+        // Tests can switch on this known bug, which accepts such an upload.
         if is_on(Bug::RangeReplacesFile) {
             is_partial = false;
         }
@@ -139,8 +142,8 @@ impl Body {
     /// retry, which must get the answer of its earlier attempt rather than a new refusal.
     ///
     /// # Errors
-    /// If [`new`](Self::new) would fail, or if the request has no body at all, not even an empty
-    /// one: a forgotten body, as with `curl -X PUT`, would truncate the file.
+    /// If [`new`](Self::new) would refuse the kind of body, or if the request has no body at all,
+    /// not even an empty one: a forgotten body, as with `curl -X PUT`, would truncate the file.
     pub fn content(
         request: &HttpRequest,
         payload: Payload,
@@ -149,6 +152,7 @@ impl Body {
         let headers = request.headers();
         let mut has_body =
             headers.contains_key(CONTENT_LENGTH) || headers.contains_key(TRANSFER_ENCODING);
+        // Tests can switch on this known bug, which treats a missing body as an empty one.
         if is_on(Bug::NoBodyEmptiesFile) {
             has_body = true;
         }
@@ -159,10 +163,13 @@ impl Body {
             return Err(Problem::new(Code::LengthRequired, detail));
         }
 
-        // There are two limits: the cluster's replicated limit on the size of a file, which is the
-        // same on all servers, and this server's own limit on a body. An announced length is
-        // checked against the cluster's limit before the body is read. So such a body is exempt
-        // from this server's limit, unless an operator has lowered that limit below its default.
+        // Decide whether this server's own limit on a body, `limits.body`, applies:
+        //
+        // - A body of unknown length is always subject to it.
+        // - A body with an announced length normally is not. Before it is read, its length is
+        //   checked against the cluster's limit on the size of a file, which is the same on all
+        //   servers. `limits.body` applies as well only if an operator has lowered it below its
+        //   default.
         let is_exempt = content_length(headers).is_some() && limits.body >= Limits::default().body;
         let limit = if is_exempt { u64::MAX } else { limits.body };
         Self::of_any_length(request, payload, limits, limit)
@@ -214,13 +221,15 @@ impl Body {
             // copied.
             let missing = max_bytes - chunk.len();
             if self.rest.len() >= missing || self.rest.is_empty() {
+                // `rest` either completes the chunk, or has nothing to add.
                 let part = self.rest.split_to(missing.min(self.rest.len()));
                 if chunk.is_empty() && part.len() == missing {
                     return Ok(part);
                 }
                 chunk.extend_from_slice(&part);
             } else {
-                // The chunk needs further parts, so reserve space for the announced bytes, too.
+                // `rest` fills only a part of the chunk. Allocate space for the announced bytes
+                // that will follow, too, so that the chunk need not grow with each part.
                 let unconsumed = self.length.map_or(0, |length| length - self.consumed());
                 chunk.reserve(missing.min(self.rest.len() + unconsumed as usize));
                 chunk.extend_from_slice(&self.rest);
@@ -235,8 +244,8 @@ impl Body {
                 Ok(Some(part)) => part,
                 Ok(None) => return Ok(chunk.freeze()),
                 Err(problem) => {
-                    // Put the collected bytes back, so that the caller can still read and hash the
-                    // whole body.
+                    // Put the collected bytes back. If the body is too large, the caller may call
+                    // `remove_limit`, and then read the whole body to compute its hash.
                     self.rest = [&chunk[..], &self.rest[..]].concat().into();
                     return Err(problem);
                 }
@@ -308,13 +317,17 @@ impl Body {
             }
         };
 
-        // Enforce the size limit.
+        // Enforce the size limit. An announced length serves as the limit here, because
+        // `check_length` compares that length with `limits.body`.
         self.read += part.len() as u64;
         let limit = self.length.unwrap_or(self.limits.body);
         if self.read > limit {
+            // Keep the part, so that nothing is lost if the caller removes the limit and reads on.
             self.rest = part;
             return Err(too_large(limit));
         }
+
+        // Tell the connection how much of the body is left, so that it does not read beyond it.
         if let (Some(length), Some(requests)) = (self.length, &self.requests) {
             requests.limit_body(length - self.read);
         }

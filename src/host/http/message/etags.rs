@@ -104,6 +104,7 @@ pub(crate) fn is_not_modified(request: &HttpRequest) -> Result<bool, Problem> {
         (_, Some(Versions::Any)) if !request.method().is_safe() => {
             failed("this resource always exists, so `If-None-Match: *` always fails")
         }
+        // Without an ETag, only `*` can match the resource.
         (_, if_none_match) => Ok(if_none_match == Some(Versions::Any)),
     }
 }

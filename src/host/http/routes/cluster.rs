@@ -1,6 +1,7 @@
 //! These handlers serve operators: they report the status and the health of a server, and change
 //! the members or the leader. A follower forwards to the leader the requests that only the leader
-//! can handle.
+//! can handle. If the client has asked for that with `?redirect=true`, `check_redirect` instead
+//! ends the handler early, with a redirection to the leader.
 
 use std::error::Error;
 use std::io;
@@ -142,7 +143,9 @@ impl Worker {
         Ok(HttpResponse::Accepted().finish())
     }
 
-    /// Asks the leader's archiver for a restore point, and responds with its progress.
+    /// Asks the leader to write a restore point, which is a full snapshot in the archive. Waits
+    /// briefly, and responds with the progress so far. The response has a *ticket*, with which the
+    /// client can repeat the request to keep waiting for the same restore point.
     pub(super) async fn archive(
         &self,
         request: &HttpRequest,
@@ -171,11 +174,11 @@ impl Worker {
         };
         let archive = admin.archive().ok_or_else(no_archive)?;
 
-        // `resend` names corrupted objects, whose chunks the restore point must upload again.
+        // `resend` names objects in the archive that are corrupted. The restore point must upload
+        // their data again, instead of referring to them.
         archive.resend(resend);
-        // Without a ticket, this requests a new restore point. With the ticket from an earlier
-        // response, it keeps waiting for that point. `None` means that this server is no longer the
-        // leader.
+        // Without a ticket, `ask` requests a new restore point. It returns `None` if this server is
+        // no longer the leader.
         let progress = archive.ask(ticket.as_deref(), preferred_wait(request)).await;
         Ok(json(HttpResponse::Ok(), &progress.ok_or_else(|| Problem::not_leader(None))?))
     }

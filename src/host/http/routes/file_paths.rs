@@ -78,7 +78,8 @@ const fn refused(
         method,
         path,
         role: Some(role),
-        // Not a monitoring route, but this is the flag that skips those checks.
+        // This is not a monitoring route. The flag only serves to skip the checks of the limits
+        // and of the conditional headers.
         is_monitoring: true,
         parameters: &[ANY],
         ..Operation::DEFAULT

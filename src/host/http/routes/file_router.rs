@@ -5,6 +5,9 @@
 //!
 //! An *action* is a fixed suffix after the file name, such as `/stat` in `/v1/files/{name}/stat`.
 //! With `?verbatim=true`, such a suffix is part of the name instead.
+//!
+//! The constants `FILES`, `LOCKS`, `UPLOAD`, `KEYS` and `TOKENS` are the beginnings of paths, such
+//! as `/v1/files/`.
 
 use actix_web::http::header::ALLOW;
 use jangada_client::internal::api::{FILES, KEYS, LOCKS, TOKENS, UPLOAD};
@@ -100,6 +103,7 @@ impl<H> Pattern<H> {
         match self.suffix {
             None => rest.is_empty().then_some(rest),
             Some("") => Some(rest),
+            // With `verbatim`, the end of the path belongs to the name, so no action matches.
             Some(_) if verbatim => None,
             Some(action) => rest.strip_suffix(action),
         }
@@ -131,12 +135,15 @@ impl<H> Pattern<H> {
         }
     }
 
-    /// Returns whether a request with both a wrong method and a bad name is refused for its name,
-    /// rather than for its method. The paths differ in this only for compatibility: each keeps the
-    /// status code that it had in earlier releases.
+    /// Chooses the error for a request that has both a wrong method and a bad name. Returns true to
+    /// report the name, and false to report the method.
+    ///
+    /// The paths differ in this only for compatibility: each keeps the status code that it had in
+    /// earlier releases.
     fn reports_name_first(&self, captured: &str) -> bool {
         match self.prefix {
-            // `decode_name` accepts a bad name only if its sole fault is a trailing `/`.
+            // Report the name only if its sole fault is a trailing `/`. `decode_name` tolerates
+            // that fault, and no other.
             FILES => decode_name(captured).is_ok(),
             prefix => prefix != LOCKS && !names_credential(prefix),
         }
@@ -176,6 +183,9 @@ fn action_not_allowed(action: &str, methods: &str) -> Problem {
 }
 
 /// Decodes the file name in a part of a path, once. An encoded `/` counts as a `/`.
+///
+/// The name is validated by the *extended* rules, which S3 objects need: it may end in `/`, and its
+/// first segment does not count towards its length if that segment is short enough for a bucket.
 pub fn decode_name(encoded: &str) -> Result<FileName, Problem> {
     FileName::extended(&decode(encoded)?).map_err(bad_name)
 }

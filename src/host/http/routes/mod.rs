@@ -1,6 +1,10 @@
 //! This table lists the routes that every server has, whatever its state machine: those that
 //! administer and monitor the cluster. The file server continues the table in its `api/routes.rs`.
-//! A new route is one row and its handler.
+//! To add a route, add one row and its handler.
+//!
+//! `Operation` documents the fields of a row. For example, `allows_scope` admits tokens that are
+//! limited to certain files, and `is_monitoring` exempts a route from the limits on requests.
+//! `summary`, `answers` and `codes` describe the route in the OpenAPI document.
 
 pub(crate) mod cluster;
 pub(crate) mod file_paths;

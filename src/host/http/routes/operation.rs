@@ -56,9 +56,10 @@ pub struct Operation {
 
 /// The host names under which a route is served.
 ///
-/// Most routes check the `Host` header, to prevent DNS rebinding. But monitoring systems address a
-/// server by unpredictable names, so their routes accept any name. That is safe: a malicious page
-/// learns nothing from a health probe, and has no token for the metrics.
+/// Most routes check the `Host` header, to prevent DNS rebinding, in which a malicious site makes
+/// its own domain resolve to this server. But monitoring systems address a server by unpredictable
+/// names, so their routes accept any name. That is safe: a malicious page learns nothing from a
+/// health probe, and has no token for the metrics.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Hosts {
     /// Only the names of the server.
@@ -135,6 +136,7 @@ impl Operation {
     /// # Errors
     /// If a parameter is unknown: a typo must not change what a request does.
     pub fn check_query(&self, query: &str) -> Result<(), Problem> {
+        // `ANY` is a wildcard: a route that lists it accepts any query.
         if query.is_empty() || self.takes(&ANY) {
             return Ok(());
         }

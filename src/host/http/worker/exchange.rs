@@ -29,22 +29,27 @@ impl Shared {
     /// Marks the response as the last one of its connection, if the connection should not be
     /// reused.
     pub fn close_if_needed(&self, request: &HttpRequest, response: &mut HttpResponse) {
-        // Send `Connection: close` in two cases. After the response to an `Upgrade` request,
-        // actix-web closes the connection anyway, and the client must know not to reuse it. And
-        // when the server is running out of connections, it keeps none alive.
+        // Send `Connection: close` in two cases:
+        //
+        // - The request has the header `Upgrade`. actix-web closes the connection after the
+        //   response anyway, and the client must know not to reuse it.
+        // - The server is running out of connections (`is_crowded`), and so keeps none alive.
         if request.head().upgrade() || self.is_crowded() {
             response.head_mut().set_connection_type(ConnectionType::Close);
         }
 
-        // The unread body of a refused request must not be mistaken for the next request's headers.
+        // The client of a refused request may still be sending its body. The connection would take
+        // that input for the headers of the next request, and refuse them if they seem too large.
+        // `refuse` tells it that the input is a body, to which the limit on headers does not apply.
         if !response.status().is_success()
             && body::is_large(request)
             && let Some(requests) = request.conn_data::<Rc<RequestTracker>>()
         {
             requests.refuse();
             if request.headers().contains_key(TRANSFER_ENCODING) {
-                // Otherwise actix-web would parse the request after the chunked body, and no limit
-                // would apply to the headers of that request.
+                // The connection cannot tell where a chunked body ends. actix-web would go on to
+                // parse the next request, and no limit would apply to the headers of that request.
+                // So allow no further request.
                 response.head_mut().set_connection_type(ConnectionType::Close);
             }
         }

@@ -1,8 +1,13 @@
-//! Counts the memory that the bodies of requests and responses hold, and shares it between clients.
+//! Counts the memory that the bodies of requests and responses hold, and divides it between
+//! clients.
 //!
-//! **Shares.** An [`Owner`], which is a token or an access key, may hold three quarters of the
-//! memory that the other owners are not holding. For example, of 64 MiB that are available, the
-//! first owner can take 48 MiB, and a second owner can then still take 12 MiB.
+//! **Limits.** All bodies together have one limit. Each *direction*, which means either requests or
+//! responses, may use three quarters of that limit.
+//!
+//! **Shares.** No client may take all of the memory. A client is an [`Owner`], which is a token or
+//! an access key. Its *share* of each limit is three quarters of the memory that the other owners
+//! are not holding. For example, of 64 MiB that are available, the first owner can take 48 MiB, and
+//! a second owner can then still take 12 MiB of the remaining 16 MiB.
 //!
 //! **No deadlock.** A request waits for memory only before its body is read, while it holds none.
 //! The memory that it then gets is enough to finish. An upload may take [spare](Purpose::Spare)
@@ -16,7 +21,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use jangada_net::internal::lock;
 use tokio::sync::oneshot;
 
-/// The client towards whose share some memory counts.
+/// The client that holds some memory. That memory counts towards the client's share.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Owner {
     /// A token, by the hash of its name.
@@ -122,7 +127,8 @@ impl BodyMemory {
     }
 
     /// Returns the limit that applies separately to request bodies and to response bodies. Without
-    /// it, read-only clients that never consume their responses could block all writes.
+    /// it, clients that never read their responses could hold all memory, and so block all writes,
+    /// even if their tokens are read-only.
     pub(crate) fn direction_limit(&self) -> usize {
         self.limit / 4 * 3
     }
@@ -211,8 +217,8 @@ impl BodyMemory {
             };
             // The first body of an owner may exceed its share, or a large one might never fit.
             let is_exempt_from_share = owner == Owner::Nobody || held(&own) == 0;
-            // The memory that the other owners are not holding is this owner's memory plus
-            // `free_after`. The owner may hold 3/4 of that sum, which means up to 3 * `free_after`.
+            // An owner that holds three quarters leaves one quarter free. So it is within its share
+            // if it holds at most three times what stays free: 48 MiB, if 16 MiB stay free.
             is_exempt_from_share || held(&own) + bytes <= free_after.saturating_mul(3)
         };
         // Checks the limit of one direction (requests or responses), and the overall limit.
@@ -225,9 +231,10 @@ impl BodyMemory {
             Purpose::SmallRequest => fits_into(self.limit / 16, |usage| usage.small_requests),
             Purpose::Response => fits_into_direction(|usage| usage.responses),
             Purpose::Request => fits_into_direction(Usage::in_requests),
-            // So that new uploads need not wait, at least as much memory must stay free as this
-            // owner will hold in spare memory, which is `own.spare + bytes`. So `bytes` counts
-            // twice: once as reserved, and once as memory that must stay free.
+            // Spare memory must not make new uploads wait. So an owner must leave as much memory
+            // free as it holds in spare memory. For example, an owner with 2 MiB of spare memory
+            // may add 3 MiB only if 8 MiB are free: 3 MiB to take, and 5 MiB to leave free. That
+            // is why `bytes` counts twice.
             Purpose::Spare => {
                 let needed = ledger.total.in_requests() + own.spare + 2 * bytes;
                 needed <= self.direction_limit() && fits_into_direction(Usage::in_requests)
@@ -307,6 +314,7 @@ impl Reservation {
         ledger.record(self.owner, self.purpose, self.bytes, bytes);
         self.bytes = bytes;
         if !grows {
+            // The freed memory may be enough for a waiting request.
             self.memory.admit_waiters(ledger);
         }
         true

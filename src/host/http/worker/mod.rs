@@ -37,7 +37,8 @@ use super::server::{LocalFuture, Responder};
 pub struct Worker {
     /// The limits and the state that all workers share.
     pub shared: Arc<Shared>,
-    /// Caches the bootstrap ID as a header value, once the server knows it. The ID never changes.
+    /// Caches the bootstrap ID as a header value, once the server knows it. The ID distinguishes
+    /// two clusters that were bootstrapped with the same configuration, and never changes.
     founding: OnceCell<HeaderValue>,
 }
 
@@ -84,9 +85,10 @@ impl Worker {
         self.respond(request, operation, handle).await
     }
 
-    /// Checks a request against its `operation`, lets `handle` respond to it, and adds the headers
-    /// that every response has. If routing has failed, there is no operation, and `handle` must
-    /// return the reason.
+    /// Checks a request, lets `handle` respond to it, and adds the headers that every response has.
+    ///
+    /// `operation` describes the request's route, and so determines the checks. It is `None` if
+    /// routing has failed, and `handle` must then return the routing error.
     pub async fn respond(
         &self,
         request: &HttpRequest,
@@ -107,7 +109,8 @@ impl Worker {
             _ => None,
         };
 
-        // Run the checks and the handler, and note whether the request passed the checks.
+        // Run the checks and the handler. `handle` is called only if the request passes the checks,
+        // so wrap it to record that.
         let mut is_authorized = false;
         let handle = async |auth: &AuthContext| {
             is_authorized = true;
@@ -162,7 +165,9 @@ impl Worker {
         auth.authorize(operation, &self.shared)
             .inspect_err(|_| auth.log_refusal(request, &self.shared))?;
 
-        // Handlers need the token to apply its scope, and to name the author of a change.
+        // Attach the token to the request if the handler needs it. A request other than `GET` needs
+        // it to record the author of its change. Any request needs a token that has a scope, which
+        // limits the request to the files with certain name prefixes.
         if let Some(token) = &auth.token
             && (operation.method != "GET" || token.scope().is_some())
         {
@@ -175,7 +180,9 @@ impl Worker {
             auth.check_rate(&self.shared)?;
             _permit = self.shared.acquire_request()?;
 
-            // Evaluate or refuse the conditional headers that the handler does not process itself.
+            // A route that lists a conditional header as a parameter evaluates it in its handler.
+            // For the other routes, evaluate `If-Match` and `If-None-Match` here, and refuse
+            // `If-Lock`, which makes a request depend on holding a lock.
             if !operation.takes(&IF_MATCH) && is_not_modified(request)? {
                 return Ok(HttpResponse::NotModified().finish());
             }

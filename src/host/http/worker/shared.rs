@@ -1,6 +1,6 @@
 //! The limits of the HTTP server apply to all workers together. [`Shared`] hands out permits for
 //! requests, watches and the memory of bodies, and refuses with `overloaded` when there are none
-//! left.
+//! left. A *watch* is a request whose response streams the changes to files.
 //!
 //! The memory for bodies is divided between *owners*, which are tokens and S3 access keys. Each
 //! owner may hold only a *share* of it, so that one client cannot starve the others.
@@ -103,9 +103,12 @@ impl Shared {
         self.reserve_for_request_of(Token::owner_of_request(token), bytes).await
     }
 
-    /// Reserves memory for the body of a request. If none is free, waits in a queue for up to the
-    /// request timeout, because a client that is refused and retries later would be overtaken by
-    /// others. A small request first tries a separate reserve, so that it usually need not wait.
+    /// Reserves memory for the body of a request.
+    ///
+    /// If the normal memory is exhausted, a small request tries a separate reserve, so that it
+    /// usually need not wait. Otherwise the request waits in a queue, for up to the request
+    /// timeout. Refusing it at once would be unfair: other clients would take the freed memory
+    /// before it retries.
     ///
     /// # Errors
     /// If the total limit, or this owner's share, stays exhausted until the timeout.
@@ -270,8 +273,11 @@ impl Shared {
     }
 }
 
-/// Returns how many requests may wait at once, for each kind of [`Wait`]. Waiting requests must
-/// leave capacity for the requests that renew and release locks.
+/// Returns how many requests may wait at once, for each kind of [`Wait`].
+///
+/// Each waiting request occupies a connection and a request permit. The two kinds get a quarter
+/// each, so half of the capacity remains for other requests. Otherwise waiting requests could keep
+/// the holders of the locks from renewing and releasing them.
 fn max_waits(limits: &Limits) -> usize {
     limits.requests.min(limits.connections) / 4
 }
