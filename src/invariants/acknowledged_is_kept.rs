@@ -35,11 +35,13 @@ impl AcknowledgedIsKept {
     /// A server that is down counts as having the entries that its disk last had. If its disk has
     /// been corrupted since, the server must refuse to start from it.
     ///
-    /// The voters come from the latest committed configuration. A joint configuration has old and
-    /// new voters. A majority of the new voters must always have the entry. A majority of the old
-    /// voters must have it only if it is not after the joint configuration's own entry. That is
-    /// because the new voters alone may commit later entries, as soon as the final configuration is
-    /// in the leader's log (section 6 of the Raft paper).
+    /// The voters come from the latest committed configuration. During a membership change, that
+    /// is a joint configuration, which has both old and new voters. Suppose that it is at index 10:
+    ///
+    /// - An entry up to index 10 must be on a majority of the old voters, and on a majority of the
+    ///   new voters.
+    /// - A later entry need only be on a majority of the new voters. They alone may commit it, as
+    ///   soon as the final configuration is in the leader's log (section 6 of the Raft paper).
     pub(super) fn check(&self, cluster: &Cluster) -> Check {
         let index = self.last;
         let (configured_at, configuration) = &cluster.configuration;
@@ -47,6 +49,10 @@ impl AcknowledgedIsKept {
         // `voter_sets` yields the new voters, and then the old voters of a joint configuration.
         let set_count = if index <= *configured_at { 2 } else { 1 };
         let sets = voter_sets(configuration).take(set_count);
+
+        // Find the first set in which no majority has the committed entry. `committed` returns a
+        // hash of the log up to that entry, to which each disk is compared. A shortfall gives the
+        // size of that set (`voters`), and how many of its servers have the entry (`keepers`).
         let shortfall = cluster.shortfall(sets, index, cluster.committed(index));
         let Some(Shortfall { keepers, voters }) = shortfall else { return Ok(()) };
 

@@ -22,11 +22,17 @@ use jangada_raft::{Index, ServerId};
 pub(super) struct Tickets(pub(super) BTreeMap<ServerId, Ticket>);
 
 impl Tickets {
-    /// Replaces this server's ticket with a new ticket that is valid from the log index `removal`.
+    /// Replaces this server's ticket with a new one, after a member was removed.
     ///
-    /// A lagging server may know of the removal only from its peers. It then passes an index from
-    /// before the removal, and `for_members_at` would reveal the new ticket to the removed server.
-    /// So the index is raised to the highest index of any known ticket.
+    /// The removed server must not learn the new ticket. So each ticket has a log index, `since`,
+    /// and is sent only to the members of a configuration at that index or later. Normally `since`
+    /// is `removal`, the index of the last configuration that this server knows to be committed.
+    ///
+    /// That index is too low if this server lags, and knows of the removal only from its peers.
+    /// Suppose that S3 was removed at index 50, and this server is still at the configuration of
+    /// index 40, which includes S3. A ticket with `since` 40 would be sent to S3. But the peers
+    /// have issued tickets with `since` 50, so this method raises `since` to the highest index of
+    /// any known ticket.
     pub(super) fn issue(&mut self, own_id: ServerId, removal: Index, secret: u64) {
         let since = self.0.values().map(|ticket| ticket.since).fold(removal, Index::max);
         self.0.insert(own_id, Ticket { since, secret });

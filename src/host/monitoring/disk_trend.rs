@@ -57,6 +57,7 @@ impl DiskTrend {
     /// It splits the measurements into two halves, and extrapolates from the half in which less
     /// space was used, because a single large upload is not a trend.
     fn hours_until_full(&self) -> Option<u64> {
+        // The length of each half in minutes. The measurements are one minute apart.
         let half_minutes = (self.0.len() - 1) / 2;
         if half_minutes < 60 {
             return None;
@@ -69,8 +70,9 @@ impl DiskTrend {
         let used_in_second_half = free_in_middle.saturating_sub(free_now);
         let used = used_in_first_half.min(used_in_second_half);
 
-        // The disk fills at `60 * used / half_minutes` bytes per hour. Divide the free space by
-        // that rate, which gives `None` if the rate is 0.
+        // Divide the free space by the rate at which the disk fills, which is
+        // `60 * used / half_minutes` bytes per hour. For example, 4 GB in 120 minutes is 2 GB per
+        // hour, so 100 GB last for 50 hours. A rate of 0 gives `None`.
         free_now.saturating_mul(half_minutes as u64).checked_div(60 * used)
     }
 }

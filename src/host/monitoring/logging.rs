@@ -24,6 +24,8 @@ use crate::config::LogFormat;
 pub fn start_logging(filter: &str, format: LogFormat) {
     // If the program has set another logger already, that one stays.
     if log::set_logger(&ReloadableLogger).is_ok() {
+        // This logger prints a record's key-value pairs itself, so the logging macros need not
+        // append them to the message.
         log::leave_pairs_to_the_logger();
         replace(builder(filter, format).build());
     }
@@ -222,6 +224,8 @@ fn log_event(Event { kind, .. }: &Event) {
         }
         // Finding: down
         EventKind::Violated(_) => log::error!("{kind}"),
+        // The server has repaired the chunk without a copy from a peer. The event's own text would
+        // say that the server got the chunk from itself.
         EventKind::Repaired { server, chunk, from } if from == server => {
             // Finding: disk_loses_data
             log::warn!(server = server.0; "{server} repaired chunk {chunk}: its disk had lost it");

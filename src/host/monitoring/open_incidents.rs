@@ -1,8 +1,11 @@
 //! An *incident* is a past event that needs an administrator's attention, such as a disk that has
 //! lost data. This module keeps a server's incidents in its data directory until an administrator
-//! dismisses them, so that a restart does not make `jangada doctor` forget them. Storing them
-//! locally needs no leader and no feature level, and the incidents of a disk go away with that
-//! disk.
+//! dismisses them, so that a restart does not make `jangada doctor` forget them. Until then, an
+//! incident is *open*.
+//!
+//! The incidents are in a local file, which has two advantages over the Raft log. A server can
+//! write the file without a leader, and at any feature level. And when a faulty disk is replaced,
+//! the incidents about that disk go away with it.
 
 use std::io;
 use std::path::Path;
@@ -24,9 +27,11 @@ const FORMAT: u32 = 1;
 const MAX_FILE_BYTES: u64 = 1 << 20;
 /// Beyond this number, the oldest incident is forgotten. A repeated incident counts only once.
 const MAX_INCIDENTS: usize = 100;
-/// The longest that a server may take to notice an incident, such as the removal of a member. A
-/// client may dismiss the incident before the server has noticed it, so `record_late` ignores an
-/// incident for this long after its dismissal.
+/// The longest that a server may take to notice an incident, such as the removal of a member.
+///
+/// A client that removes a member may dismiss the resulting incident before the server has even
+/// recorded it. To keep that incident closed, `record_late` ignores it for this long after its
+/// dismissal.
 const MAX_DELAY: Duration = Duration::from_secs(10);
 /// The pause after the file could not be written.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
@@ -44,7 +49,8 @@ struct Shared {
     saved: Mutex<Vec<Incident>>,
     /// Wakes the task that saves the file.
     changed: Notify,
-    /// Wakes the task in `wait_for_another`, which also records each new incident in the cluster.
+    /// Wakes the caller of `wait_for_another`. On a file server, that is a task that copies some
+    /// kinds of incident into the replicated state.
     recorded: Notify,
     /// The name of the incident that was dismissed last, and when that happened.
     dismissed: Mutex<Option<(String, Instant)>>,

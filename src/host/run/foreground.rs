@@ -46,6 +46,7 @@ async fn run_server(
     drop(startup_guard);
 
     // Serve until a failure or a signal to stop, and keep systemd informed.
+    // `announce` never completes, so that it does not end the `select!` below.
     let announce = async {
         process.announce().await;
         notify("READY=1");
@@ -62,6 +63,7 @@ async fn run_server(
         biased;
         never = announce => never,
         failure = process.run_until_failure(receivers, &on_sample) => {
+            // `abandon` waits for the disk, which may hang. So set a timer that exits the process.
             let why = failure.to_string();
             let exit_timer = exit_if_disk_hangs(SHUTDOWN_RESERVE, why, failure.exit_code());
             process.abandon().await;
@@ -85,6 +87,7 @@ async fn run_server(
         again = signals.wait_for_stop(|| {}) => {
             // Finding: down
             log::warn!(signal = again; "exiting immediately: received a second signal");
+            // By the shells' convention, the exit code is 128 plus the number of the signal.
             exit(128 + again);
         }
     };

@@ -161,6 +161,7 @@ impl<'a> Reachability<'a> {
             };
         let native_listeners = look_up("listen", listen, resolve_here);
         let http_listeners = look_up("http", http, resolve_here);
+        // `in_peers` is this server's own entry in the setting `peers`, unless it repeats `listen`.
         let [advertised, advertised_http, in_peers] = [
             ("advertise", advertise.as_ref()),
             ("advertise-http", advertise_http.as_ref()),
@@ -172,7 +173,9 @@ impl<'a> Reachability<'a> {
             warnings.push(format!("`listen` and `http` need different ports, but both are {http}"));
         }
 
-        // If other servers are given an address of this host, the server must listen there.
+        // `advertise` and `peers` tell the other servers where to connect: these addresses are the
+        // targets. Warn if all targets of a setting are on this host, but the server listens at
+        // none of them. A target on another host may be a proxy, and cannot be checked.
         for (setting, targets) in [("advertise", &advertised), ("peers", &in_peers)] {
             // A listener on port 0 gets its port from the system, so it may match any target.
             let is_local_without_listener = |target: &SocketAddr| {
@@ -219,6 +222,8 @@ impl<'a> Reachability<'a> {
             (Some(remote), _) if targets.iter().all(|it| it.ip().is_loopback()) => {
                 format!("it is a loopback address, and {remote} is on another host")
             }
+            // The target is `0.0.0.0`, so the peers connect back to this server's source address.
+            // That is an IPv6 address, on which `0.0.0.0` does not listen.
             (_, Some(source)) if first.ip().is_unspecified() && first.is_ipv4() => {
                 format!("they use {source}, and only `[::]` accepts both IPv6 and IPv4")
             }

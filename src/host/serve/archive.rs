@@ -2,10 +2,18 @@
 //!
 //! 1. `Archiving::load` reads the archive's settings, key and credentials.
 //! 2. `Archiving::check_once` checks that the object store works, and decides whether the server
-//!    may start if it does not. A file in the data directory, the *check record*, remembers a
-//!    passed check, so that later starts skip this step.
+//!    may start if it does not.
 //! 3. `Archiving::start` runs the archiver, which uploads the restore points. It gets a thread of
 //!    its own, so that no request waits for its encryption.
+//!
+//! The result of step 2 is kept in a file in the data directory, so that later starts can skip that
+//! step. The text of this file is the *check record*. It has one of three forms, in which `HASH` is
+//! a hash of the archive's URL and key:
+//!
+//! - `location HASH`: the object store has passed the check.
+//! - `location HASH pending`: the check has failed, but the server has started anyway.
+//! - Only a hash: release 0.1.1 has written the record. That hash also covers the credentials, so
+//!   it is never compared. The record only shows that the server has run with an archive before.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -35,11 +43,10 @@ use crate::environment::Environment;
 use crate::error::ServerError;
 use crate::hosted::Hosted;
 
-/// This file in the data directory has a hash of the archive URL and key that have passed a check.
-/// While those are unchanged, a server starts without contacting the object store.
+/// The file in the data directory that holds the check record. After a passed check, a server
+/// starts without contacting the object store, as long as the URL and the key are unchanged.
 const CHECKED: &str = "archive-checked";
-/// The prefix before the hash in that file. Release 0.1.1 wrote no prefix, and its hash also
-/// covered the credentials.
+/// The prefix before the hash in the check record.
 const CHECKED_PREFIX: &str = "location ";
 /// How long a starting server waits for the object store.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -61,6 +68,7 @@ const ADVICE_AFTER_CHECK: &str = "Correct the setting `archive`, or wait for the
 pub(super) struct Archiving {
     pub(super) archive: Archive,
     key: Key,
+    /// When restore points are taken and deleted.
     plan: Plan,
     /// The check record for the current URL and key: the text that [`CHECKED`] holds once the
     /// object store has passed its check.
@@ -84,8 +92,9 @@ impl Archiving {
     ) -> Result<Option<Self>, ConfigError> {
         let Some(settings) = &config.archive else { return Ok(None) };
 
-        // Only a file server may take the credentials from environment variables. If a program
-        // embeds a node, the variables of the process are meant for that program.
+        // Only a server that runs the file store may take the credentials from environment
+        // variables. A server with a custom state machine (which has an `own_name`) is embedded in
+        // another program, and the variables of the process are meant for that program.
         let is_file_server = machine.own_name().is_none();
         let OpenArchive { archive, key, .. } = settings.open(environment, is_file_server)?;
 
@@ -98,6 +107,7 @@ impl Archiving {
             progress.warn_of_location(warning);
         }
 
+        // The summary has the URL, four characters that identify the key, and the retention rules.
         let shared = format!("{url} (key {:.4}, {keep})", key.mark("key"));
         Ok(Some(Self {
             archive,
@@ -123,7 +133,8 @@ impl Archiving {
     /// If the check fails, a server that has run with this URL and key before starts anyway. For
     /// any other server, the result depends on the error:
     ///
-    /// - An outage stops the server only if it might be about to bootstrap a new cluster.
+    /// - An outage stops the server only if it might be about to bootstrap a new cluster. Only the
+    ///   archive can tell whether that cluster is really new, or has lost its data.
     /// - A permanent error always stops it, because the new URL or key is probably a mistake.
     pub(super) async fn check_once(
         &mut self,
@@ -139,8 +150,8 @@ impl Archiving {
             return Ok(());
         }
 
-        // A server that starts despite a failed check stores its record with the suffix `pending`.
-        // Such a record, or a record of release 0.1.1, shows that the server has run before.
+        // The server has run before if its record is pending, or is from release 0.1.1 and so has
+        // no prefix.
         let pending = format!("{} pending", self.record);
         let has_run = stored_record
             .is_some_and(|stored| stored == pending || !stored.starts_with(CHECKED_PREFIX));
@@ -151,8 +162,12 @@ impl Archiving {
             return Ok(());
         };
 
-        // During an outage, a server may start if it will not bootstrap a cluster: it has data, it
-        // is joining, or another server that has log entries contacts it.
+        // During an outage, a server may start if it will not bootstrap a cluster. That is certain
+        // in three cases:
+        //
+        // - It has data.
+        // - It is joining, so its data directory lists no initial members (`founders`).
+        // - A server with log entries contacts it. `is_called` listens for that for a moment.
         let is_outage = matches!(error, Error::Unavailable(_));
         let cluster = directory.identity().cluster;
         let mut may_start = has_run;
@@ -232,7 +247,7 @@ impl Archiving {
             }
         };
 
-        // Fetch the chunks that this server has lost from the archive.
+        // When this server's disk has lost a chunk, fetch a copy from the archive.
         let source = self.archive.clone();
         let server = admin.handle.clone();
         let progress = self.progress.clone();
@@ -255,8 +270,9 @@ impl Archiving {
             progress: self.progress,
         };
 
-        // Run all three tasks away from the server's thread. The channel carries no value: each end
-        // only notices when the other end is dropped.
+        // Run all three tasks away from the server's thread. The channel carries no value. If the
+        // caller drops `ended`, the tasks stop. If the tasks panic, `alive` is dropped, and `ended`
+        // completes.
         let (mut alive, ended) = oneshot::channel();
         run_beside(environment, move || async move {
             tokio::select! {
@@ -279,9 +295,11 @@ pub(super) fn identity(
     Box::new(move || series_identity(cluster, bootstrap.id()))
 }
 
-/// Refuses an archive inside the data directory. A server that has run with this URL and key before
-/// must still start after an upgrade, so for such a server this returns a warning instead. `record`
-/// is the check record for the current URL and key.
+/// Fails if the archive is inside the data directory, where both would be lost together.
+///
+/// A server that already runs with such an archive must still start after an upgrade. So if the
+/// server has run with this URL and key before, this returns a warning instead of an error.
+/// `record` is the check record for the current URL and key.
 fn check_location(
     environment: &Environment,
     url: &str,

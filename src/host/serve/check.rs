@@ -52,7 +52,11 @@ impl Config {
                 files.locate(&settings.data).expect_machine(machine.name())?;
                 Some(identity.cluster)
             }
+            // A standalone server, which is a cluster of one, creates its directory when it starts.
+            // Until then, the ID is known only if the settings give it.
             Err(DataDirError::NotFound { .. }) if self.standalone.is_some() => settings.cluster,
+            // Another server that will create its directory must get the ID from the setting
+            // `cluster`, or from its TLS certificates.
             Err(DataDirError::NotFound { .. }) if self.creates_directory() => {
                 Some(cluster_of(settings)?)
             }
@@ -104,9 +108,11 @@ impl Config {
         Ok(())
     }
 
-    /// Reads the certificates and tokens, and loads the services with their secrets. This works
-    /// before the data directory exists. If `cluster` is `None`, the cluster's ID is taken from the
-    /// TLS files, if there are any.
+    /// Reads the certificates and tokens, and loads the services with their secrets. The *services*
+    /// are what the state machine adds to the process, such as HTTP routes and S3.
+    ///
+    /// This works before the data directory exists. If `cluster` is `None`, the cluster's ID is
+    /// taken from the TLS files, if there are any.
     pub(super) fn load_credentials(
         &self,
         environment: &Environment,

@@ -1,10 +1,10 @@
 //! Keeps a file server's [`ClockHistory`] in its data directory, and merges in the histories of its
 //! peers.
 //!
-//! The history records the jumps of the wall clock and the server's downtime, so that these do not
-//! make files expire early. For example, if the date jumps forward by a year, files are kept until
-//! they would also have expired without the jump. This module reports how many expiries are
-//! *postponed* in that way.
+//! Files and uploads can have an expiry time. The history records the jumps of the wall clock and
+//! the server's downtime, so that these do not make anything expire early. For example, if the date
+//! jumps forward by a year, a file is kept until it would also have expired without the jump. Its
+//! expiry is then *postponed*. This module reports how many files and uploads are kept in that way.
 //!
 //! The history is not replicated. A server that is new or was down has missed some jumps, so it
 //! *adopts* the history of its peers: it fetches their history, and merges it into its own.
@@ -124,6 +124,7 @@ impl ClockFile {
     /// Saves the history after each jump of the clock, and from time to time. Runs until it is
     /// dropped.
     pub(super) async fn keep_saving(&self) {
+        // The revision of the history changes when there is something new to save.
         let mut saved_revision = 0;
         let mut saved_at = Instant::now();
         loop {

@@ -58,6 +58,9 @@ impl Credentials {
             Some(path) => Some(Arc::new(read_tokens(files, path)?)),
             None => None,
         };
+
+        // The S3 port presents its own certificate, or else that of HTTPS. With `is_plain`, it
+        // serves plain HTTP and needs neither.
         let s3 = match config.s3.as_ref().filter(|s3| !s3.is_plain) {
             Some(s3) => Https::load(None, s3.certificate.clone())?.or(https.clone()),
             None => None,

@@ -59,12 +59,15 @@ pub(crate) struct Process {
     /// Stops the HTTP server when it is awaited.
     stop_http: BoxFuture<'static, ()>,
     environment: Environment,
+    /// What the state machine adds to the process: routes, metrics and background tasks.
     services: Arc<dyn Services>,
     /// The configuration that the server was started with, to which a reload compares the new one.
     config: Config,
+    /// Reads the certificates and the tokens again when their files change.
     reloader: Reloader,
     /// The addresses of the other servers, which are saved in the data directory.
     book: AddressBook,
+    /// The servers that were removed from the cluster.
     removed: RemovedServers,
     /// The history of the wall clock's jumps, which keeps files from expiring early. `None` with a
     /// custom state machine.
@@ -88,7 +91,8 @@ pub(crate) struct Receivers {
 pub(crate) const SHUTDOWN_RESERVE: Duration = Duration::from_millis(2500);
 /// The part of [`SHUTDOWN_RESERVE`] that is reserved for the last writes to the disk.
 pub(crate) const DISK_RESERVE: Duration = Duration::from_millis(1000);
-/// For this long, a standalone server that is not ready checks its health more often.
+/// For this long after its start, a standalone server (a cluster of one) samples its health more
+/// often, so that it notices at once when it is ready.
 const FAST_START: Duration = Duration::from_secs(2);
 
 impl Process {
@@ -120,6 +124,7 @@ impl Process {
 
         // Write through a queue, so that the server neither fails nor blocks: standard output may
         // be closed, or may be the same full pipe as standard error.
+        // The callback `drop` ignores the number of lines that the queue has discarded.
         if let Some(out) = QueuedOutput::start(io::stdout(), drop) {
             out.write(format!("{line}\n").as_bytes());
             out.flush();
@@ -140,7 +145,8 @@ impl Process {
         let replicas_file = self.config.replicas_file.as_deref();
         let data = files.locate(self.directory.path());
 
-        // After each health sample, record the incidents that S3 and the connections have noticed.
+        // After each health sample, record the counts of S3 requests and errors. Also open an
+        // incident for each duplicate, which is a server that seems to run as two processes.
         let after_sample = || {
             self.admin.incidents.note_s3(self.services.s3_totals());
             for duplicate in peers.take_duplicates() {
@@ -182,15 +188,18 @@ impl Process {
             failure = failed => failure.ok(),
             error = replica::watch_directory(&self.directory) => Some(error),
             () = sampling => None,
+            // Keeps this server's copy of the tokens in sync with the replicated state.
             () = self.services.follow_tokens(&*self.admin, handle.clone()) => None,
             () = auditing => None,
             () = if_any(archiver.map(|ended| async { _ = ended.await })) => None,
             () = run_jobs(&self.server, jobs) => None,
             () = self.services.run(&*self.admin, handle.clone()) => None,
+            // Keeps the voters in step with the servers that a platform such as Kubernetes runs.
             () = replicas::follow(files, replicas_file, handle.clone(), peers) => None,
             () = self.removed.follow(handle.id(), peers, members, |id| self.on_removal(id)) => None,
             () = self.admin.open_incidents.keep_saving() => None,
             () = if_any(self.clocks.as_ref().map(ClockFile::keep_saving)) => None,
+            // Merges the leader's history of clock jumps into this server's.
             () = if_any(self.clocks.as_ref().map(|it| it.keep_adopting(handle.clone()))) => None,
             () = stale_peers::prune_absent_peers(handle.clone(), peers.clone()) => None,
         };
@@ -260,7 +269,8 @@ impl Process {
             let _ = tokio::time::timeout(DISK_RESERVE / 2, log.catch_up(changes.as_deref())).await;
         }
 
-        // A file server takes a final snapshot, so that its next start does not depend on the log.
+        // A server that runs the file store takes a final snapshot (`cover_log`), so that its next
+        // start does not depend on the log. `admin.machine` names only a custom state machine.
         let is_file_server = self.admin.machine.is_none();
         if is_file_server {
             let time_left = shutdown_timeout.saturating_sub(began.elapsed() + DISK_RESERVE);

@@ -38,6 +38,7 @@ pub(super) fn guard(
 
             // Identify the author. The token is looked up for each call, because it may have been
             // revoked since the handshake.
+            // `proof` says how the client authenticated itself in that handshake.
             let address = Some(*ip);
             let mut token = None;
             let author = match proof {
@@ -45,6 +46,8 @@ pub(super) fn guard(
                 Proof::Token(secret) => {
                     token = tokens.as_ref().and_then(|tokens| tokens.find_native(secret));
                     let Some(token) = &token else {
+                        // The limiter suppresses repeated warnings. `left_out` is the number of
+                        // lines that it has suppressed before this one.
                         if let Some(left_out) = lock(&log_limiter).allow_new(ip.to_string()) {
                             // No finding: the client was refused.
                             log::warn!(address:% = ip, left_out; "refused a revoked token on the native port");
@@ -54,6 +57,7 @@ pub(super) fn guard(
                     };
                     token.as_author(Via::Native, address)
                 }
+                // This server requires no authentication, so the author has no name.
                 Proof::Nothing => Author::new(Via::Native, "", address),
             };
 

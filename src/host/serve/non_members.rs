@@ -31,7 +31,8 @@ const MIN_TIME_WITHOUT_LEADER: Duration = Duration::from_secs(3);
 /// Decides which deliveries from other servers reach this one.
 pub(super) struct MemberGate {
     pub(super) server: ReplicaHandle,
-    /// The latest health sample has the latest configuration, but may be some 200 ms old.
+    /// Supplies the *health sample*, a periodic copy of this server's Raft status. The sample
+    /// includes the latest configuration, but may be some 200 ms old.
     pub(super) health: HealthMonitor,
     pub(super) removed: RemovedServers,
     pub(super) timing: Timing,
@@ -39,7 +40,7 @@ pub(super) struct MemberGate {
     /// TLS or with the setting `replicas-file`. Refusing the Raft messages of such a server would
     /// gain nothing, and could prevent an election.
     pub(super) is_open: bool,
-    /// Whether the server runs a program's own state machine instead of the file store.
+    /// Whether the server is a *node*: it runs a custom state machine instead of the file store.
     pub(super) is_node: bool,
 }
 
@@ -66,6 +67,8 @@ impl MemberGate {
             // A removed server may still read the file store's tokens (see `admits`).
             let is_token_read = !self.is_node && reads_tokens(query);
             if !is_token_read {
+                // `has_left` returns a function, which is called once the response is ready. If the
+                // sender's removal is committed by then, the sender gets an error instead.
                 caller.withhold_if(Box::new(self.removed.has_left(from)));
             }
         }
@@ -74,10 +77,13 @@ impl MemberGate {
 
     /// Returns whether a delivery from the server `from` may pass.
     fn admits(&self, from: ServerId, delivery: &Delivery) -> bool {
-        // Admit members, and the leader.
+        // Admit the members of the latest configuration, which may not be committed yet.
         if self.sample_shows(|it| it.seen.raft.configuration.is_member(from)) {
             return true;
         }
+
+        // Admit the leader. Also admit the members of the latest committed configuration, which
+        // `view` lists, unless they are known to have been removed.
         let view = self.server.cluster_view();
         let is_removed = self.removed.contains(from);
         // If this server has just joined, it knows no members yet, so any sender may be a member.
@@ -88,6 +94,8 @@ impl MemberGate {
 
         // The sender is not known to be a member, so only a few kinds of delivery may pass.
         match delivery {
+            // If this server's list of members may be out of date, the sender may be a new member,
+            // and even the next leader. Otherwise its messages must not affect this server.
             Delivery::Message { message, .. } => self.sample_shows(|sample| {
                 if self.may_have_missed_a_change(sample) {
                     !is_removed || self.is_open
@@ -152,6 +160,8 @@ impl MemberGate {
         let why = format!("{from} is not a member: make this call on a member");
         let order = if self.is_node { Order::of(&request) } else { None };
         match order {
+            // The sender asks to be added. `admits` refuses that only if the sender was removed, so
+            // a retry would not help.
             Some(order) if order.only_adds(from) => {
                 relay::respond(caller, &Err(Declined::Impossible(why)));
             }
@@ -165,10 +175,12 @@ impl MemberGate {
 /// Returns the server whose membership must be checked for this delivery. A client's call, the
 /// answer to a call of this server, and the notice that a peer has ended need no check.
 fn sender(delivery: &Delivery) -> Option<ServerId> {
+    // This switch reintroduces a known bug on purpose (see `docs/museum.md`).
     if is_on(Bug::ServesRemovedServer) {
         return None;
     }
     match delivery {
+        // With `Audit` messages, servers compare their states, report full disks, and repair data.
         Delivery::Message { from, .. } | Delivery::Audit { from, .. } => Some(*from),
         Delivery::Call { caller, .. } => match caller.from() {
             Role::Server(from) => Some(*from),

@@ -34,8 +34,11 @@ pub(super) struct Reloader {
     pub(super) warnings: Arc<Mutex<Vec<String>>>,
 }
 
-/// The credential files of a server. Create this before the server first reads the files: it notes
-/// their current status, and a change between the read and that moment would be missed.
+/// The credential files of a server.
+///
+/// Create this before the server first reads the files. It detects a change by comparing each
+/// file's status with the status at its creation. If it were created after the read, it would miss
+/// a change in between.
 pub(super) struct WatchedFiles {
     tls: Watched,
     https: Watched,
@@ -143,10 +146,14 @@ impl Watched {
         }
     }
 
-    /// Calls `reload` with the first path if `forced`, or if the files have changed and then stayed
-    /// the same for one poll. That delay matters because a half-written token file may be valid.
-    /// After a failure it retries at each poll, because a certificate may become valid without a
-    /// change.
+    /// Reloads the group if that is due, by calling `reload` with the group's first path. A reload
+    /// is due in three cases:
+    ///
+    /// - It is `forced`.
+    /// - The files have changed, and then stayed the same for one poll. The delay keeps the server
+    ///   from loading a half-written token file, which may look valid.
+    /// - The last reload has failed, and the files are the same as at the previous poll. A retry
+    ///   can succeed, because a certificate may become valid just by the passing of time.
     ///
     /// Returns whether there is a new result to report: a successful or forced reload, or an error
     /// that differs from the previous error.
@@ -194,6 +201,9 @@ impl Reloader {
         warning_count: Gauge,
     ) -> Result<Self, ServerError> {
         let Environment { files, network, .. } = environment.clone();
+
+        // The state that the polling closure keeps between its calls. `logged` has the warnings
+        // that were computed last, all of which are in the log already.
         let mut logged = Vec::new();
         let mut polls = 0_u64;
         let shared_warnings = Arc::<Mutex<Vec<String>>>::default();

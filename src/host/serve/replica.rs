@@ -44,10 +44,14 @@ pub(super) fn open_directory(
     // to another state machine.
     files.locate(&settings.data).expect_machine(machine)?;
     let directory = files.locate(&settings.data).open(expected)?;
+    // Record the state machine's name on the disk, or check the name that is there.
     claim_disk(&*directory.storage(), machine).map_err(DataDirError::from)?;
 
     let cluster = directory.identity().cluster;
     log::info!(server = id.0, cluster:% = cluster, data, seed; "{id} starts");
+
+    // A torn tail is an incomplete write that a crash has left at the end of the log. Opening the
+    // directory has cut it off.
     if let Some(tail) = directory.torn() {
         // No finding: a crash leaves such a tail, which was never acknowledged.
         log::warn!(server = id.0; "{id} truncated {tail}");
@@ -90,6 +94,8 @@ pub(super) fn start_server(
     registry: &mut Registry,
 ) -> Result<Replica, ServerError> {
     let cluster = directory.identity().cluster;
+    // `has_files` means that the state machine is the file store. Only a custom state machine has
+    // an `own_name`.
     let has_files = machine.own_name().is_none();
     let black_box = start_recording(&*environment.files, settings, cluster, seed);
     let recording = black_box.as_ref().map(BlackBox::metrics);
@@ -196,6 +202,7 @@ pub(super) fn watch_failures(
 
 /// Completes when the data directory has been deleted or replaced.
 pub(super) async fn watch_directory(directory: &DataDir) -> ServerError {
+    // This switch reintroduces a known bug on purpose (see `docs/museum.md`).
     if is_on(Bug::RunsWithoutDirectory) {
         return std::future::pending().await;
     }
@@ -215,7 +222,11 @@ pub(super) async fn watch_directory(directory: &DataDir) -> ServerError {
 /// that the next start does not need a corrupted block.
 pub(super) async fn cover_log(server: &ReplicaHandle) {
     let Some(observation) = server.observe().await else { return };
+    // There is no summary of the state while that state is being restored.
     let Some(summary) = server.summary().await else { return };
+
+    // No new snapshot is needed if the current one covers the state, or if the server is
+    // `catching_up`: it is loading a snapshot that is newer than its state.
     let is_covered = summary.index <= observation.raft.snapshot && !server.has_corruption();
     if observation.catching_up || is_covered {
         return;
@@ -223,6 +234,8 @@ pub(super) async fn cover_log(server: &ReplicaHandle) {
 
     let is_alone = observation.raft.configuration.members() == [server.id()];
     let limit = if is_alone { Duration::MAX } else { MEMBER_SNAPSHOT_TIMEOUT };
+    // `borrow_snapshot` waits until there is a snapshot that includes the given index. Only that
+    // wait matters here, so the borrowed snapshot is dropped at once.
     if let Ok(Err(reason)) = timeout(limit, server.borrow_snapshot(summary.index)).await {
         log::info!("the server stops without a final snapshot: {reason}");
     }

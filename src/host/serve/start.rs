@@ -59,8 +59,11 @@ use crate::monitoring::open_incidents::OpenIncidents;
 struct Setup {
     environment: Environment,
     config: Config,
+    /// When the server began to start.
     began: Instant,
+    /// Seeds the random choices of the replica and of its connections.
     seed: u64,
+    /// The name of the state machine, whether that is the file store or a custom one.
     machine: MachineName,
     /// The name of a custom state machine; `None` for the file store.
     own_machine: Option<MachineName>,
@@ -69,10 +72,15 @@ struct Setup {
     /// The certificate and token files, to be polled for changes.
     watched: WatchedFiles,
     credentials: Credentials,
+    /// What the state machine adds to the process: routes, metrics and background tasks.
     services: Arc<dyn Services>,
     audit_log: Option<AuditLog>,
+    /// The open ports of the HTTP API and of S3.
     acceptor: Box<dyn Acceptor>,
+    /// The addresses of those ports.
     http: HttpAddresses,
+    /// Which bootstrap of the cluster this server belongs to. It tells apart two clusters that were
+    /// created from the same settings.
     bootstrap: Arc<Bootstrap>,
     /// This field is dropped last, so that the directory stays locked while others use its files.
     directory: DataDir,
@@ -100,7 +108,9 @@ struct Actors {
 
 /// The connections to the other servers.
 struct Connections {
+    /// The connections, with the addresses at which this server can be reached.
     links: Links,
+    /// Saves the addresses of the other servers in the data directory.
     book: AddressBook,
     /// Forwards a node's administrative commands to the leader; `None` for a file server.
     relay: Option<Relay>,
@@ -140,9 +150,9 @@ impl Setup {
             refuse_s3(&config, machine_name)?;
         }
 
-        // A sole initial member that has lost its data directory must not bootstrap a second
-        // cluster. If a server with log entries contacts it, clear the initial members, which makes
-        // it join the existing cluster instead.
+        // A node that was the only initial member, and has lost its data directory, must not
+        // bootstrap a second cluster. If a server with log entries contacts it, clear the initial
+        // members (`founders`), which makes it join the existing cluster instead.
         if own_machine.is_some()
             && sole_member::hears_from_cluster(&environment, &config, machine_name).await?
         {
@@ -344,9 +354,10 @@ impl Connections {
             net_config.listen = None;
         }
 
-        // With `replicas-file`, servers that joined after the bootstrap may be the only ones that
-        // still have the data. So they must confirm that they are empty before this server helps to
-        // bootstrap the cluster.
+        // If all initial members lose their disks, they would bootstrap an empty cluster, although
+        // servers that joined later may still have the data. With the setting `replicas-file`,
+        // `later_replicas` lists those servers. They must confirm that they are empty before this
+        // server helps to bootstrap the cluster.
         let later_replicas = bootstrap::later_replicas(config, directory);
         let (inbound, relayed_calls) = inbound_filters(setup, actors, &later_replicas);
 
@@ -431,6 +442,9 @@ fn inbound_filters(
     );
     let (inbound, relayed_calls) = relay::intercept(!setup.has_files(), inbound);
 
+    // Only a file server has `clocks`, so a node has no local state to report. `has_its_data` tells
+    // the peer that this server has an archive, but is not waiting for a restore from it. While it
+    // waits, it admits no clients.
     let own_state = actors.clocks.clone().map(|clocks| {
         let has_archive = setup.archiving.is_some();
         let services = services.clone();

@@ -4,11 +4,13 @@
 //! which messages were sent.
 //!
 //! The monitor expects to see a cluster's whole history, but recordings are incomplete. The view
-//! makes up for that in three ways:
+//! makes up for that in four ways:
 //!
 //! - Recordings rarely begin at the start of the log. So the view picks a log index as the
 //!   *origin*, and subtracts it from every index that it passes to the monitor. With the origin
 //!   1000, the monitor sees entry 1001 as entry 1.
+//! - A server may have no recording, or a gap in its recording. The monitor is then told that the
+//!   server is *unobserved*, and skips the checks that depend on it until it starts again.
 //! - After a gap in a recording, a server may act on facts that the replay has not seen. For
 //!   example, a leader commits an entry that a follower has stored during its gap. The view is then
 //!   *unclear* (the monitor calls this a partial view), and the monitor accepts commits without
@@ -17,7 +19,8 @@
 //! - If a server builds on log entries that the monitor does not know, the view *mutes* that
 //!   server: it stops passing the server's facts to the monitor.
 //!
-//! The *base* of a log is the position just before its first entry.
+//! The *base* of a log is the position just before its first entry. A *replayer* runs one server's
+//! Raft core, its `node`, through that server's recording.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -51,9 +54,10 @@ pub(super) struct ClusterView<'a> {
     is_clear: bool,
     /// Servers whose facts the monitor does not get, because too many are missing.
     muted: BTreeSet<ServerId>,
-    /// The servers that had writes in progress when the monitor started, each with the number of
-    /// its last write. Until that write is durable, the earlier content of the server's disk is
-    /// unknown.
+    /// The servers that had disk writes in progress when the monitor started, each with the number
+    /// of its last write. The monitor was told their state as if those writes were complete. If
+    /// such a server restarts before its last write is durable, it may come back with an older
+    /// state, which the monitor has never seen.
     pending_writes: BTreeMap<ServerId, u64>,
     /// The first violation, if there was one.
     pub(super) violation: Option<Violation>,
@@ -135,13 +139,18 @@ impl<'a> ClusterView<'a> {
             return;
         }
 
-        // Choose the origin from the lowest log base of any grounded server. A server is *grounded*
-        // if all committed entries after its log base are known from some server's log.
+        // Choose the origin. The monitor needs all committed entries after the origin, without a
+        // hole, and they can only come from the servers' logs. A server is *grounded* if no hole
+        // follows its log base. The origin comes from the lowest base of any grounded server.
+        //
+        // For example, S1 has the entries 101 to 200, and S2 has 501 to 600. No log has the entries
+        // 201 to 500, so `last_missing` is 500, and only S2 is grounded. Its base is 500, and the
+        // origin is 499.
         let nodes = || replayers.iter().map(|(replayer, _)| &replayer.node);
         let (committed_by_index, last_missing) = committed_entries(replayers);
         let is_grounded = |node: &&Node| node.log_base().index >= last_missing;
         let bases = nodes().filter(is_grounded).map(|node| node.log_base().index);
-        // The monitor counts from the entry before the base, so that it knows the base too.
+        // The origin is one before that base, so that the monitor knows the entry at the base too.
         self.origin = bases.min().unwrap_or_default().0.saturating_sub(1);
         let after_origin = committed_by_index.range(Index(self.origin).next()..);
         let committed: Vec<_> = after_origin.map(|(_, entry_digest)| *entry_digest).collect();
@@ -168,6 +177,8 @@ impl<'a> ClusterView<'a> {
             if node.is_recovering() {
                 self.tell(&Fact::Unobserved { server });
             }
+            // The monitor cannot check a log that begins before a hole. An empty log is no problem,
+            // because it builds on no entries.
             let is_empty = node.last_log().index == Index(0);
             if !is_grounded(&node) && !is_empty {
                 self.mute(server);
@@ -193,6 +204,9 @@ impl<'a> ClusterView<'a> {
             node.log_configurations().iter().filter(move |(at, _)| *at <= commit)
         });
         let configurations: BTreeMap<Index, Arc<Configuration>> = configurations.cloned().collect();
+
+        // Take the last configuration up to the origin. Skip any configuration without voters
+        // (`incoming`), which only means that a server did not know the members yet.
         let mut up_to_origin =
             configurations.range(..=Index(self.origin)).filter(|(_, it)| !it.incoming().is_empty());
         let initial =
@@ -218,13 +232,15 @@ impl<'a> ClusterView<'a> {
         self.started(replayer);
         let node = &replayer.node;
         let server = replayer.node.id();
+        // Remember the server's last disk write, if that write is not durable yet.
         if let Some(last_write) = replayer.under_way() {
             self.pending_writes.insert(server, last_write);
         }
         self.tell(&Fact::Committed { server, index: node.commit_index() });
-        // The monitor assumes that the server has started from its snapshot, so report any progress
-        // beyond that. There may be none: the snapshot can even be on the disk before the state
-        // machine has loaded it.
+        // After `started`, the monitor assumes that the state machine is at the server's snapshot.
+        // If the state machine is further, report a jump to its applied index, as if it had
+        // restored a later snapshot. The state machine can also be behind the snapshot, which is on
+        // the disk before it is loaded. Then there is nothing to report.
         if replayer.applied > node.snapshot().last_included.index {
             self.tell(&Fact::Restored { server, index: replayer.applied, digest: None });
         }
@@ -267,7 +283,10 @@ impl<'a> ClusterView<'a> {
         let base = replayer.node.log_base().index;
         let snapshot = replayer.node.snapshot();
         let commit = self.monitor.as_ref().map_or(Index(0), Monitor::commit_index);
+        // The snapshot must cover only entries that the monitor has seen committed.
         let knows_snapshot = self.shift(snapshot.last_included.index) <= commit;
+        // The monitor knows the entries after the origin. If both the origin and the base are 0,
+        // the log is complete, and there is no earlier entry to know.
         let knows_base = base.0 > self.origin || (self.origin == 0 && base.0 == 0);
         let is_log_empty = replayer.node.last_log().index == Index(0);
         knows_snapshot && (knows_base || is_log_empty)

@@ -17,9 +17,10 @@
 //! | 8 | records that were lost between the previous file and this one |
 //! | 16 | the version of jangada that wrote the file, padded with zeros |
 //!
-//! Both formats have the same layout. Format 3 means that the Raft core ran with *watched links*:
-//! the code around the core postponed its timeouts while data was still arriving from a peer. A
-//! real server does that. The core behaves differently in that mode, so a replay must know it.
+//! Both formats have the same layout. The format only says in which mode the Raft core ran, because
+//! a replay must use the same mode. Format 3 stands for *watched links*, the mode of a real server:
+//! the code around the core postpones the core's timeouts while data is still arriving from a peer.
+//! Format 2 stands for a core without that mode.
 //!
 //! Blocks follow the header, each with these fields:
 //!

@@ -1,5 +1,6 @@
-//! The Raft core does not know the payloads of its entries, but the monitor has to tell entries
-//! apart. So the black box keeps a hash of each payload beside the core's log.
+//! The Raft core does not know the payloads of its entries. But the *monitor*, which checks Raft's
+//! safety invariants during a replay, has to tell entries apart. So the black box keeps a hash of
+//! each payload beside the core's log.
 
 use std::collections::VecDeque;
 

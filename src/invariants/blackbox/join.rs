@@ -5,15 +5,25 @@
 //! ordered by Unix time, with one exception: the receipt of a message waits until the replay has
 //! reached its sending. So the servers' clocks need not agree.
 //!
-//! A recording can have *gaps*, for example after a crash or when the disk was too slow. If a
-//! server receives a message whose sending is in no recording, the replay reports that, unless the
-//! sender's recording has a gap at about that time. To find out whether the sending is still to
-//! come, the replay uses a *lookahead*: a second replay of the sender, which runs ahead of the main
-//! replay.
+//! A recording can have *gaps*, for example after a crash or when the disk was too slow. So the
+//! sending of a message may never appear. Suppose that the next event of S2 is the receipt of a
+//! message that S1 has not sent yet in the replay. What happens depends on S1's recording:
 //!
-//! A *participant* is one server with its recording, and its *place* is its index in the list of
-//! participants. A replay *diverges* if a core does not do what its recording says. The *monitor*
-//! checks Raft's safety invariants across all servers (see `cluster_view.rs`).
+//! - If it has no recent gap, the sending must be in it, so S2 waits. If the sending never appears,
+//!   the replay reports that.
+//! - If it has a recent gap, S1 may have sent the message during that gap. To find out, the replay
+//!   uses a *lookahead*: a second replay of S1, which runs ahead of the main replay. S2 waits only
+//!   if the lookahead finds the sending.
+//!
+//! This module uses a few more terms:
+//!
+//! - A *participant* is one server with its recording. Its *place* is its index in the list of
+//!   participants.
+//! - A recording is a sequence of files. Each file begins with a *checkpoint*, the whole state of
+//!   the core, from which a replay can start.
+//! - A replay *diverges* if a core does not do what its recording says.
+//! - The *monitor* checks Raft's safety invariants across all servers (see `cluster_view.rs`).
+//!   `Fact::Unobserved` makes it skip the checks that depend on a certain server.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -31,7 +41,7 @@ use super::report::{Difference, Report, ServerReport};
 use crate::fact::Fact;
 
 /// For how long after a gap in a server's recording a message from that gap may still arrive, in
-/// nanoseconds. A message takes up to a second, and clocks differ.
+/// nanoseconds. A message takes up to a second, and the servers' clocks differ by up to `SKEW`.
 const MAX_MESSAGE_DELAY: u64 = 1_000_000_000 + SKEW;
 /// A server without an event for this long, in nanoseconds, may have been paused. It then receives
 /// what was sent to it meanwhile.
@@ -50,6 +60,7 @@ struct Participant {
     due: u64,
     /// The start and the end of the server's latest pause, in nanoseconds of Unix time.
     pause: (u64, u64),
+    /// Runs the server's Raft core; `None` before the first checkpoint.
     replayer: Option<NodeReplayer>,
     /// The Unix time since which the recording has had no gap. It is 0 for a new server, whose
     /// whole life is recorded, and `None` during a gap.
@@ -143,8 +154,9 @@ fn distinct_servers(recordings: &[Recording]) -> Result<BTreeSet<ServerId>, Reco
 /// Returns the servers that did nothing before their recordings, and marks them as recorded from
 /// the beginning.
 ///
-/// A recording that begins with an empty disk belongs to a new server, or to one that has lost its
-/// disk and is recovering. A recovering server that may bootstrap the cluster is assumed to be new.
+/// An empty disk at the start of a recording is not enough for that. A core that is *recovering*
+/// may have had an earlier disk, and lost it. Such a server counts as new only if it is an initial
+/// member that may bootstrap the cluster: the replay then assumes that this is its first start.
 fn mark_new_servers(participants: &mut [Participant]) -> BTreeSet<ServerId> {
     let mut new_servers = BTreeSet::new();
     for participant in participants {
@@ -268,14 +280,16 @@ impl Join<'_> {
         unfinished().min_by_key(due_time).map(|(place, _)| place)
     }
 
-    /// Returns whether the participant must wait, because its next event receives a message that
-    /// has not been sent yet in the replay. If the sender's recording had a gap just before, the
-    /// sending may never appear. The participant then waits only if the lookahead shows that the
-    /// sender will send the message.
+    /// Returns whether the participant must wait, because its next event receives a message whose
+    /// sending is still to come in the replay.
     fn waits(&self, participant: &Participant) -> bool {
+        // The sender's recording has no recent gap, so the sending should be later in it.
         if self.never_sent(participant) {
             return true;
         }
+
+        // After a recent gap, the sending may never appear. Wait only if the lookahead has found
+        // it.
         let Some(sender) = self.possible_sender(participant) else { return false };
         let Some((_, message)) = participant.next_message() else { return false };
         self.participants[sender].lookahead.has_seen(participant.server, message)
@@ -295,6 +309,12 @@ impl Join<'_> {
             return None;
         }
 
+        // The sending can only be still to come if all of these hold:
+        //
+        // - The sender has a recording, which has not ended.
+        // - That recording is not in a gap, or resumes with its next event.
+        // - Its next event is not later than the receipt, allowing for the difference of the
+        //   clocks.
         let place = self.participants.iter().position(|sender| sender.server == from)?;
         let sender = &self.participants[place];
         let begins_file = matches!(sender.next.as_ref()?, Event::Begin { .. });
@@ -323,7 +343,8 @@ impl Join<'_> {
     }
 
     /// Returns whether the participant's next event receives a message that has not been sent in
-    /// the replay, although no gap in the sender's recording can explain that.
+    /// the replay so far, although no gap in the sender's recording can explain that. The sending
+    /// may still come. It counts as missing only if `choose` has to take this participant anyway.
     fn never_sent(&self, participant: &Participant) -> bool {
         let Some((from, _)) = participant.next_message() else { return false };
         self.has_no_recent_gap(from, participant.earliest_arrival())
@@ -336,6 +357,7 @@ impl Join<'_> {
     fn has_no_recent_gap(&self, server: ServerId, wall: u64) -> bool {
         let participant = self.participants.iter().find(|participant| participant.server == server);
         let since = participant.and_then(|participant| participant.recorded_since);
+        // `since` is 0 for a new server whose recording has never had a gap.
         since.is_some_and(|since| wall >= since.saturating_add(MAX_MESSAGE_DELAY) || since == 0)
     }
 
@@ -350,6 +372,7 @@ impl Join<'_> {
         self.cluster_view.wall = self.cluster_view.wall.max(due);
         let others = self.participants.iter().filter(|participant| participant.next.is_some());
         let reached_by_all = others.fold(due, |earliest, other| earliest.min(other.due));
+        // This is true only at the moment when all recordings have left the last gap behind.
         let has_passed_all_gaps = self.cluster_view.advance_to(reached_by_all);
         if has_passed_all_gaps && self.cluster_view.mutes_any() {
             // The monitor ignores (mutes) servers that build on log entries that it has not seen. A
@@ -361,6 +384,7 @@ impl Join<'_> {
         let participant = &mut self.participants[place];
         match event {
             Event::Begin { header, checkpoint, continues } => {
+                // `began` returns whether this file belongs to a new run of the server.
                 if participant.server_report.began(&header) {
                     self.cluster_view.line(format_args!("{} started", participant.server));
                 }
@@ -379,6 +403,7 @@ impl Join<'_> {
                         self.record_divergence(place, text);
                         self.begin(place, &header, *checkpoint);
                     } else if self.cluster_view.mutes_any() {
+                        // As above, a new monitor may be able to check the muted servers again.
                         self.restart_monitor();
                     }
                 } else {
@@ -403,8 +428,9 @@ impl Join<'_> {
         let participant = &mut self.participants[place];
         let replayer = NodeReplayer::new(header, checkpoint);
 
-        // Decide whether the replay has seen all that led to this state. It has if the server is
-        // new, or if it restarts with the disk that it had at a clean stop.
+        // Decide whether the history is complete, which means that the replay has seen all that led
+        // to this state. That is so in two cases: the server is new, or it has stopped cleanly and
+        // now starts with the same disk. `part` numbers the files of one run of the server.
         let is_server_start = header.part == 0;
         let is_new =
             participant.replayer.is_none() && self.new_servers.contains(&participant.server);
@@ -418,13 +444,16 @@ impl Join<'_> {
                 .is_some_and(|previous| previous.persistent_state() == replayer.persistent_state());
 
         participant.has_diverged = false;
-        // Only a new server is recorded from the beginning. Any other server may have sent messages
-        // without a recording, even if its disk has not changed.
+        // Only a new server is recorded from the beginning, which the time 0 stands for. Any other
+        // server may have run without a recording and sent messages, even if its disk has not
+        // changed.
         participant.recorded_since = Some(if is_new { 0 } else { header.wall });
         let is_history_complete = has_same_disk || is_new;
         if !is_history_complete {
-            // Treat the unrecorded time as a pause, during which messages may have queued up. The
-            // monitor must also tolerate the effects of whatever the server did in that time.
+            // Treat all time before this file as a pause, during which messages may have queued up.
+            // The monitor must also tolerate the effects of whatever the server did in that time.
+            // So mark the view as *unclear*: for a while, the monitor then accepts a commit without
+            // counting the durable copies of the entry.
             participant.pause = (0, header.wall);
             self.cluster_view.mark_unclear_at(header.wall);
         }
@@ -433,17 +462,19 @@ impl Join<'_> {
         replayer.trace_state(&mut self.cluster_view);
         participant.replayer = Some(replayer);
         self.waiting.remove(&server);
-        // The monitor believes that a cleanly stopped server did nothing since. Correct that
-        // belief.
+        // The monitor assumes that a server does nothing between a clean stop and its next start.
+        // That is not true here, so tell the monitor that it has missed something.
         if stopped_cleanly && !is_history_complete {
             self.cluster_view.tell(&Fact::Unobserved { server });
         }
 
-        // The monitor needs the state of all servers. It keeps running if it can check this start
-        // against what it knows, and starts anew otherwise.
+        // There can be no monitor until the state of all servers is known.
         if !self.waiting.is_empty() {
             return;
         }
+
+        // Keep the current monitor if the server has just started, and the monitor knows enough of
+        // its disk to check that start (`knows_of`). Otherwise start a new monitor.
         let Some(replayer) = &self.participants[place].replayer else { return };
         if is_server_start
             && self.cluster_view.is_monitored()
@@ -478,7 +509,8 @@ impl Join<'_> {
                 self.record_divergence(place, text);
                 return;
             }
-            // The sending is in no recording, but a gap can explain that.
+            // If the sending is missing here, a gap explains it. But the server now acts on
+            // something that the monitor has not seen, so the view becomes unclear.
             if !self.cluster_view.was_sent(from, server, message) {
                 participant.server_report.unmatched_messages += 1;
                 self.cluster_view.mark_unclear_at(participant.due);

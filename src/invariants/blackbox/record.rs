@@ -34,7 +34,8 @@ pub(super) enum Record {
     State(Index, u64),
     /// One input to the core.
     Step(Step),
-    /// A periodic summary, which lets a replay notice a difference before the next checkpoint.
+    /// A periodic summary of the core's state, which lets a replay notice a difference before the
+    /// next checkpoint.
     StateSummary(StateSummary),
     /// The server stopped cleanly. This is the last record of its run, so none were lost at the
     /// stop.
@@ -125,6 +126,7 @@ pub(super) struct StateSummary {
     pub(super) base: Position,
     /// The position of the last entry of the log.
     pub(super) last: Position,
+    /// The index of the last entry that is durable on the server's disk.
     pub(super) durable: Index,
     pub(super) commit: Index,
     pub(super) applied: Index,

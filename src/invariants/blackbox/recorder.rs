@@ -2,7 +2,8 @@
 //! core's thread and only encodes into memory, so it never waits for the disk.
 //!
 //! The records are collected in a *block*, which is handed to the writer thread from time to time.
-//! Each file begins with a *checkpoint*, the whole state of the core. If the writer cannot take a
+//! That thread appends it to a *ring* of files, of which the oldest is deleted to make room. Each
+//! file begins with a *checkpoint*, the whole state of the core. If the writer cannot take a
 //! block, the recording has a *gap*: records are discarded until the writer has room again, and
 //! then a new file begins.
 
@@ -94,6 +95,7 @@ impl BlackBox {
     pub fn open(folder: &Path, cluster: Uuid, life: u64, bytes: u64) -> io::Result<Self> {
         let ring = Ring::open(Box::new(folder.to_owned()), folder, bytes)?;
         let next_file = ring.next_number();
+        // `inline` creates a writer on this thread, and `spawn` moves it to a thread of its own.
         let writer = WriterHandle::inline(ring).spawn()?;
         Ok(Self::new(writer, next_file, cluster, life, bytes))
     }
@@ -116,6 +118,7 @@ impl BlackBox {
             unsynced: Default::default(),
             stepping: false,
             lost: 0,
+            // Nothing can be recorded before the first checkpoint, as during a gap.
             broken: true,
             input_hashes: Vec::new(),
             draws: Vec::new(),
@@ -304,8 +307,8 @@ pub impl BlackBox {
         let applied = node.applied();
         self.write(now, node, |out| encode::applied(out, applied));
 
-        // All servers record the state's hash at the same indexes, so that a replay can compare
-        // them.
+        // All servers must record the state's hash at the same indexes, so that a replay can
+        // compare the hashes. So round the applied index down to a multiple of the interval.
         let hashed_index = Index(applied.0 - applied.0 % STATE_HASH_INTERVAL);
         if hashed_index > self.last_state_hash_index {
             self.last_state_hash_index = hashed_index;
@@ -323,8 +326,10 @@ pub impl BlackBox {
         self.unsynced.push_back(write);
     }
 
-    /// Records that every write up to the storage's number `write` is durable. The record does not
-    /// have that number, but the count of the core's durable writes, which a replay can reproduce.
+    /// Records that every write up to the storage's number `write` is durable.
+    ///
+    /// A replay has no storage, and so cannot reproduce the storage's numbers. It can only count
+    /// the writes that the core asks for. So the record says how many of those writes are durable.
     fn synced(&mut self, now: Time, node: &Node, write: u64) {
         let newly_durable = self.unsynced.partition_point(|number| *number <= write);
         if newly_durable > 0 {
@@ -347,6 +352,7 @@ pub(super) fn follow(hashes: &mut Hashes, effects: &[Effect], input_hashes: &[u3
                 hashes.replace(*first, appended);
             }
             Effect::AppendNoOp { position } => {
+                // A no-op has no payload, and its hash is 0.
                 hashes.replace(position.index, &[0]);
             }
             Effect::AppendConfiguration { position, configuration } => {

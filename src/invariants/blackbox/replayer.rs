@@ -88,12 +88,15 @@ impl NodeReplayer {
     pub(super) fn trace_state(&self, cluster: &mut ClusterView<'_>) {
         let role = self.node.role();
         let term = self.node.term();
+        // No snapshot is taken here: `snapshot_at` only supplies the configuration that is in force
+        // at the commit index.
         if let Some(known) = self.node.snapshot_at(self.node.commit_index()) {
             let at = known.configured_at;
             let configuration = Arc::new(known.configuration);
             self.trace(&Effect::Configured { at, configuration }, cluster);
         }
         if let leader @ Some(_) = self.node.leader() {
+            // The real reason for the role was not recorded, so give the usual one.
             let why = match role {
                 RoleKind::Leader => RoleChangeReason::VotesWon,
                 _ => RoleChangeReason::HeardLeader,
@@ -212,6 +215,7 @@ impl NodeReplayer {
     /// Tells the core the applied index, and reports each newly applied entry or restored snapshot.
     fn step_applied(&mut self, index: Index, cluster: &mut ClusterView<'_>) {
         let server = self.node.id();
+        // This input draws no random numbers and has no effects, so both arguments are dummies.
         self.node.step(self.now, Input::Applied(index), &mut || 0, &mut Vec::new());
 
         // If the applied index has reached an installed snapshot, the state machine has loaded it.
@@ -318,6 +322,7 @@ impl NodeReplayer {
         for effect in &effects {
             self.perform(effect, &step.input, cluster);
         }
+        // Update the payload hashes to match the core's log, as the recorder did.
         follow(&mut self.hashes, &effects, &step.input.hashes(), &self.node);
         Ok(())
     }
@@ -345,6 +350,7 @@ impl NodeReplayer {
                 self.append(*first, &entry_digests, &configurations, cluster);
             }
             Effect::AppendNoOp { position } => {
+                // A no-op has no payload, and its hash is 0.
                 self.append(position.index, &[entry_digest(position.term, 0)], &[], cluster);
             }
             Effect::AppendConfiguration { position, configuration } => {
