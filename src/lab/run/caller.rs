@@ -1,11 +1,16 @@
-//! A [`Caller`] executes the file commands of the console and of scenarios, on behalf of the
-//! runner. It sends each command through a client, records the call in the history for the
-//! linearizability check, and describes the result to the user. The simulated clients of a workload
-//! use a `Caller` too.
+//! A [`Caller`] executes file commands, such as `load` and `cat`, for the console, for scenarios
+//! and for simulated clients. It sends each command through a client, and describes the result to
+//! the user.
 //!
-//! Each call is also reported to `StaleReads`, which detects reads that miss an acknowledged
-//! change. Such a read may be legal. A *false read* never is: it returned content that the file did
-//! not have, and it makes `expect linearizable` fail.
+//! The caller also records what it sees, for three checks:
+//!
+//! - The *history* lists each call and its outcome. `expect linearizable` gives it to the
+//!   linearizability checker. The checker knows files only by name, but a command may use a uuid,
+//!   so the caller also records the names that each uuid has had.
+//! - `StaleReads` detects a read that misses a change which was acknowledged before the read began.
+//!   Such a read is legal if it asked for `Consistency::Stale`.
+//! - A *false read* returned content that the file did not have. That is never legal, and it makes
+//!   `expect linearizable` fail.
 
 use std::cell::RefCell;
 use std::io;
@@ -134,9 +139,12 @@ impl Caller {
                 let response = self.conditional(file, *revision).delete(file).await?;
                 describe_change(&response.answer)
             }
+            // A name that ends with `/` is a folder.
             FileCommand::Rename { file, name, revision, .. } if file.ends_with('/') => {
                 self.conditional(file, *revision).rename_folder(file, name).await
             }
+            // The linearizability checker has no operation for a copy, or for a rename that
+            // replaces its target. Both files are therefore left out of the check.
             FileCommand::Rename { name, replace: true, .. } | FileCommand::Copy { name, .. } => {
                 let (command, _, file) = self.to_store_command(command)?;
                 let affected_files = vec![file, name.clone()];
@@ -165,6 +173,8 @@ impl Caller {
             FileCommand::Batch(parts) => self.batch(parts).await,
             FileCommand::Take(take) => self.take(take).await,
             FileCommand::Unlock(claim) => self.unlock(claim).await,
+            // `claim` names a lock and its holder. The change is sent with that holder's fencing
+            // token, so the cluster refuses it if the holder has lost the lock.
             FileCommand::IfLock(claim, change) => {
                 Box::pin(self.fenced(claim)?.carry_out(change)).await
             }
@@ -296,7 +306,8 @@ impl Caller {
         files: Vec<String>,
     ) -> Result<ClientResponse, ClientError> {
         let exclusion = self.calls.borrow_mut().exclude_change(files);
-        // The change may delete or rename a file, so a missing file stops proving a stale read.
+        // A read that does not find a file which was written earlier normally counts as stale. This
+        // change may delete or rename the file, so from now on such a read may be up to date.
         self.calls.borrow_mut().stale_reads.may_be_gone = true;
 
         let result = self.client.change(command, data).await;
@@ -424,7 +435,9 @@ impl Caller {
         let client = self.client.if_revision(&uuid, file.revision);
         let result = client.append_bytes(&uuid, line).await;
 
-        // A refusal for a uuid says nothing about the file's name, so record each as `NotDone`.
+        // The history has this call under the file's name, but the request used the uuid. The
+        // refusal `NoSuchFile` means only that the uuid is gone, whereas the checker would conclude
+        // that no file has the name. So record every refusal as `NotDone`, which means "no effect".
         let calls = &mut *self.calls.borrow_mut();
         let outcome = match &result {
             Ok(_) => Outcome::Done,
@@ -506,6 +519,7 @@ impl Caller {
         let response =
             self.client.with(consistency).query(Query::Stat { file: file.to_owned() }).await?;
         let Answer::Stat(info) = response.answer else { return Err(unknown_answer().into()) };
+        // A stale answer may have an old name, which must not be recorded as the file's latest.
         if consistency != Consistency::Stale {
             self.calls.borrow_mut().record_name(info.uuid, info.name.as_str());
         }
@@ -617,6 +631,7 @@ impl Caller {
                         "a read of `{file}` was neither of one version nor of another"
                     ));
                 }
+                // "Not found" can be stale too, if the read has missed the file's creation.
                 if let ClientError::Refused(Refusal::NoSuchFile { .. }) = error {
                     calls.stale_reads.check(file, last_acknowledged, None);
                 }
@@ -625,6 +640,8 @@ impl Caller {
             }
         };
 
+        // Check whether the read has missed an acknowledged change. A `Stale` read ends there,
+        // because it is not in the history.
         calls.stale_reads.check(file.name.as_str(), last_acknowledged, Some(index));
         let content = kept.map(Bytes::from);
         if consistency == Consistency::Stale {
@@ -665,6 +682,7 @@ impl Caller {
                 return;
             }
             Ok(_) => format!("`{name}` had another content then"),
+            // The cluster has not reached that index, or the file did not exist then.
             Err(ClientError::Refused(
                 refusal @ (Refusal::NotYet { .. } | Refusal::NoSuchFile { .. }),
             )) => refusal.to_string(),
@@ -699,7 +717,8 @@ impl Caller {
         operation: impl FnOnce(jangada_invariants::Content) -> Operation,
     ) -> Result<ClientResponse, ClientError> {
         let pending = self.begin(Some(&[]), operation);
-        // The file's name may disappear, so a missing file stops proving a stale read.
+        // The file's name may disappear. From now on, a read that does not find a file is therefore
+        // not necessarily stale.
         self.calls.borrow_mut().stale_reads.may_be_gone = true;
         let result = self.client.change(command, &[]).await;
         self.end(&pending, None, result)
@@ -723,8 +742,9 @@ impl Caller {
         Ok(Payload { size, whole, chunks })
     }
 
-    /// Records the start of a call in the history. `content` is the data that the call writes, or
-    /// `None` if that data is too long to keep.
+    /// Records the start of a call in the history. `content` is the data that the call writes. It
+    /// is empty for a call that writes none, such as a read, and `None` if the data is too long to
+    /// keep. `operation` turns that content into the checker's description of the call.
     fn begin(
         &self,
         content: Option<&[u8]>,

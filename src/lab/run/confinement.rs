@@ -6,7 +6,10 @@
 //! lesson. Those sandboxes must be confined too.
 //!
 //! The time limit is enforced by `bounded`, which wraps the future of a run. It checks the limit
-//! whenever it is polled, and aborts the run by unwinding the stack.
+//! whenever it is polled, and aborts the run by unwinding the stack. But the servers' tasks can
+//! stay busy for a long time without waking that future. So `note_work` also checks the limit as
+//! the run's *trace*, its list of messages and events, grows. If the limit is exceeded, `note_work`
+//! wakes `bounded`.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

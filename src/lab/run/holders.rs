@@ -191,8 +191,8 @@ impl Caller {
         self.holders.borrow().check_new(claim)?;
 
         // A lock is stored as a file, which is created and deleted by calls that the history does
-        // not record. So the linearizability check must skip that file, and a missing file stops
-        // proving a stale read.
+        // not record. So the linearizability check must skip that file. And because the file can
+        // vanish unrecorded, a read that does not find a file is no longer necessarily stale.
         self.calls.borrow_mut().exclude_file(&claim.lock);
         self.calls.borrow_mut().stale_reads.may_be_gone = true;
 
@@ -251,6 +251,7 @@ impl Claimant {
     async fn run(self, mut answer: oneshot::Sender<Result<String, Failure>>) {
         let Take { claim, manner, .. } = &self.take;
         let (holder, lock) = names(claim);
+        // Only `lock` waits in its first attempt. `elect` and `announce` are answered at once.
         let wait = if let Manner::Lock { wait } = manner { *wait } else { Duration::ZERO };
 
         // Make the first attempt to take the lock.
@@ -280,6 +281,8 @@ impl Claimant {
         // Renew the lock until it is lost. A candidate then waits for it again.
         loop {
             if let Some((token, tenure)) = held {
+                // `tenure` says how long the lock is certain to be held. `keep` passes the new
+                // tenure to the closure after each renewal, and returns only when the lock is lost.
                 let loss =
                     self.client().keep(token, tenure, |tenure| self.publish_expiry(tenure)).await;
                 let is_candidate = *manner == Manner::Elect;
@@ -293,6 +296,7 @@ impl Claimant {
                 }
             }
 
+            // Only a candidate gets here. It waits for the lock without a time limit.
             match self.acquire(Duration::MAX).await {
                 Ok((next, text)) => {
                     held = Some(next);

@@ -1,8 +1,9 @@
 //! This module executes interventions, which are the orders that only a sandbox can carry out,
 //! such as holding back a message. It also shows the messages in flight.
 //!
-//! To *narrow* an order is to retry it without a server that has refused it. `why` needs this when
-//! it replays a run with some lines left out: without `crash 5`, S5 refuses `recover 1,5`, which is
+//! To *narrow* an order is to retry it without a server that has refused it. The statement `why`
+//! needs this, because it replays a run with some lines left out. Suppose that `crash 5` is left
+//! out, and a later line is `recover 1,5`. S5 is still running, so it refuses that order, which is
 //! then retried as `recover 1`.
 
 use jangada_engine::internal::prelude::*;
@@ -28,6 +29,7 @@ impl<C: Cluster> Runner<C> {
     /// so that the order can be retried for the other servers. Returns whether to retry, which
     /// requires that `narrows_orders` is set and that other servers remain.
     pub(super) fn narrow(&self, lists: Vec<&mut Servers>, refused: &OrderError) -> bool {
+        // Only a refusal that names a particular server can be avoided by leaving that server out.
         use OrderError::{Down, MustBeDown, NoElectionTimer, Paused, Running};
         let (Down(id) | MustBeDown(id) | NoElectionTimer(id) | Paused(id) | Running(id)) = refused
         else {
@@ -61,6 +63,7 @@ impl<C: Cluster> Runner<C> {
                     if !should_retry {
                         return Err(refusal);
                     }
+                    // Keep the narrowed order, so that a replay can record what was really done.
                     self.narrowed.set(Some(Statement::TryIntervene(narrowed.clone())));
                 }
             }
@@ -85,6 +88,9 @@ impl<C: Cluster> Runner<C> {
                     [message] => message.to_string(),
                     several => pluralize(several.len(), "message"),
                 };
+                // An order can also affect messages that have not been sent yet. `Next` waits for a
+                // matching message if none is in flight. `Every` goes on dropping, holding or
+                // duplicating matching messages, but releases or delivers only the present ones.
                 let future_effect = match (choice, action) {
                     (MessageChoice::Next(_), _) if messages.is_empty() => {
                         "; the command waits for one"
@@ -162,6 +168,7 @@ fn describe_delivery(message: &InFlight) -> String {
     match message.due {
         Some(due) => format!("due at {due} s"),
         None if message.held => "held".to_owned(),
+        // The message is queued on a link with limited bandwidth.
         None => "waits on its link".to_owned(),
     }
 }

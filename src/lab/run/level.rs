@@ -17,8 +17,8 @@ impl<C: Cluster> Runner<C> {
         // leader yet.
         let response = self.client.with(Consistency::Stale).query(Query::Level).await?;
         let resulting_level = match response.answer {
-            // Every cluster has at least the first level, so a statement that asks for it can only
-            // be meant to lower the level.
+            // No cluster is below the first level, so nobody asks for it in order to raise the
+            // level. The user must want to lower the level, which is impossible.
             Answer::Level(current) if current > level && level == FeatureLevel::FIRST => {
                 return Err(Failure::Other(format!(
                     "the feature level is {current}, and cannot be lowered; to start at a lower \

@@ -1,9 +1,12 @@
 //! This module executes `propose` and `query`, which call a custom state machine. It records the
 //! calls, so that `expect linearizable` can check them.
 //!
-//! It also executes `install` and `raise`, which rehearse an upgrade of the state machine. A
-//! `Blueprint` describes the state machine independently of its Rust type: it creates instances,
-//! and converts their commands, queries and replies to and from JSON.
+//! The runner does not know the Rust type of the state machine. It works with a `Blueprint`, which
+//! creates instances of the machine, and converts its messages to and from JSON. A *command*
+//! changes the state and gets a *reply*, whereas a *query* only reads and gets an *answer*.
+//!
+//! This module also executes the two statements that rehearse an upgrade. `install` puts the old or
+//! the new version of the state machine on servers, and `raise` activates the new version.
 //!
 //! A state machine may set an *alarm*: a time at which it wants to be woken. The leader fires the
 //! alarm by appending an entry to the log. `expect woken` checks that no alarm is overdue.
@@ -96,7 +99,7 @@ pub(super) trait OwnMachine {
     /// Returns the record of the entries that the cluster has committed.
     fn committed_log(&self) -> &RefCell<CommittedLog>;
 
-    /// Returns the cell for the generator of calls, which only a simulation sets.
+    /// Returns the cell for the `Drawer`, which generates random calls. Only a simulation sets it.
     fn drawer(&self) -> &OnceCell<Rc<dyn Drawer>>;
 }
 
@@ -197,6 +200,7 @@ impl Caller {
 
 impl MachineClients {
     fn new_client(&self) -> SessionClient {
+        // The client's first call may activate the new version, which rules out `install old`.
         self.programs.note_call();
         SessionClient::new(self.sandbox.state_machine_client(), self.blueprint.name())
     }
@@ -208,10 +212,12 @@ impl MachineClients {
             return self.sandbox.clock().now().since(Time::default());
         }
 
-        // An entry carries the leader's date in whole milliseconds, but the machine's time never
-        // goes back. While there is no leader, use the date of S1.
+        // A new entry would carry the leader's date, in whole milliseconds. While there is no
+        // leader, use the date of S1.
         let date = self.sandbox.date(self.sandbox.leader().unwrap_or(ServerId(1)));
         let date = Duration::from_millis(date.unwrap_or_default().as_millis() as u64);
+        // The machine's time never goes back, so it is at least the time of the last entry.
+        // `time_at` returns that time for any index beyond the end of the log.
         let time_of_last_entry = self.committed_log.borrow().time_at(Index(u64::MAX));
         date.max(time_of_last_entry)
     }
@@ -247,7 +253,8 @@ impl MachineClients {
         Some(history.len() - 1)
     }
 
-    /// Records the outcome of the call at `position` in the history, unless its reply does not fit.
+    /// Records the outcome of the call at `position` in the history. Does nothing if the reply
+    /// would take the history beyond `MAX_HISTORY_BYTES`.
     fn end(&self, position: usize, outcome: MachineOutcome) {
         if let MachineOutcome::Answered { reply, .. } = &outcome {
             let fits = self.charge(reply.len());
@@ -285,6 +292,7 @@ impl MachineClients {
 
         // Make the call, and record it with its outcome in the history.
         let position = self.begin(number, command, &request);
+        // Only a query has a read consistency.
         let result = match command.read_consistency() {
             None => directed_client.propose(request.clone()).await,
             Some(consistency) => directed_client.query(request.clone(), consistency).await,
@@ -381,6 +389,10 @@ impl OwnMachine for MachineClients {
                 );
                 return Err(Failure::Other(message));
             }
+
+            // The check replays the committed log on a new copy of the state machine, and compares
+            // the results with the clients' responses and with the servers' `states`. A *flaw* is a
+            // reason why the recorded log is unusable for that.
             let committed_log = self.committed_log.borrow();
             match committed_log.flaw() {
                 Some(flaw) => Err(Failure::Other(format!("the calls cannot be checked: {flaw}"))),
@@ -402,11 +414,13 @@ impl OwnMachine for MachineClients {
                     copy.apply_without_reply(index, &entry);
                     applied = index;
                 }
+                // If the machine has set no alarm, none can be overdue.
                 let Some((alarm, _)) = copy.controls().and_then(|it| it.alarm()) else {
                     return Ok(Ok(()));
                 };
 
-                // Succeed unless the alarm is overdue by the leader's clock, or there is no leader.
+                // Succeed if the alarm is not overdue by the leader's clock. If it is, or if there
+                // is no leader, keep checking until the deadline.
                 let alarm = Duration::from_nanos(alarm.nanos().unsigned_abs());
                 let date = self.sandbox.leader().and_then(|leader| self.sandbox.date(leader));
                 let lateness = date.map(|date| date.saturating_sub(alarm));
@@ -432,6 +446,7 @@ impl OwnMachine for MachineClients {
 
     fn raise(&self) -> Pending<'_, ()> {
         Box::pin(async move {
+            // Fail unless every server has the new version. From here on, `install old` is refused.
             self.programs.admit_raise(&self.sandbox)?;
             let client = self.sandbox.state_machine_client();
             // Retrying is safe, because raising is idempotent.

@@ -11,7 +11,12 @@
 //! 1. `carry_out` dispatches the statement to the submodule that implements it.
 //! 2. The statement is added to the *recording*, from which `save` writes a scenario that repeats
 //!    the session.
-//! 3. If the invariant monitor has detected a violation meanwhile, the statement fails.
+//! 3. If the invariant monitor has detected a violation meanwhile, the statement fails. The monitor
+//!    watches the servers, and checks the guarantees that must always hold.
+//!
+//! Besides statements that only wait, check or display something, there are two main kinds. An
+//! *order*, such as `crash 2`, acts on the cluster itself. A *file command*, such as `load`, is a
+//! client's request, and a `Caller` executes it.
 
 mod as_typed;
 mod attributes;
@@ -141,9 +146,12 @@ pub struct Runner<C = Sandbox> {
     overslept: Duration,
     /// The scenario line that is being executed, as `FILE:LINE: `; empty at the prompt.
     current_line: String,
-    /// The nesting depth of the scenario that contains `as-typed`, while that statement is in
-    /// force. `as-typed` makes the following lines behave as if they were typed at the prompt, so
-    /// such a scenario does not wait for its background jobs at its end.
+    /// Set while the statement `as-typed` is in force. That statement makes the following lines of
+    /// a scenario behave as if they were typed at the prompt: the servers finish all work that is
+    /// due after each line, and the scenario does not wait for its background jobs at its end.
+    ///
+    /// The value is the nesting depth of that scenario, which is the length of `scenario_dirs`
+    /// while its lines run.
     as_typed: Option<usize>,
     /// How many servers the cluster started with.
     founders: u64,
@@ -156,7 +164,8 @@ pub struct Runner<C = Sandbox> {
     /// for the others. `why` needs this when it replays a run with some lines left out: without
     /// `crash 5`, `recover 1,5` must still recover S1.
     pub(crate) narrows_orders: bool,
-    /// The last order that was narrowed, without the servers that refused it.
+    /// The last order that was narrowed, without the servers that refused it. A replay takes it
+    /// from here, to record what was really carried out.
     pub(crate) narrowed: Cell<Option<Statement>>,
     /// Whether statements write files on the host.
     host_writes: Rc<Cell<bool>>,
@@ -287,12 +296,14 @@ impl<C: Cluster> Runner<C> {
         &self.cluster
     }
 
+    /// Returns the description of the custom state machine, or `None` for the file store.
     fn blueprint(&self) -> Option<&Blueprint> {
         self.machine.as_deref().map(OwnMachine::blueprint)
     }
 
     /// Shuts the cluster down cleanly.
     pub async fn end(self) {
+        // First stop the named clients that hold locks or wait for them.
         self.dismiss_holders().await;
         self.cluster.end().await;
     }
@@ -318,8 +329,11 @@ impl<C: Cluster> Runner<C> {
         match parse(text, &self.variables) {
             Ok(None) => Ok(Flow::Next),
             Ok(Some(statement)) => {
+                // Reject a statement that is not valid for this cluster's state machine.
                 check_line(&statement, text, self.blueprint())?;
                 let flow = self.execute(&statement).await?;
+                // Parsing has replaced the variables with their values. If one of them names a
+                // server, the recording also needs the line as it was typed.
                 let now = self.cluster.clock().now();
                 self.recording.borrow_mut().note_typed(text, &statement, &self.variables, now);
                 Ok(flow)
@@ -337,7 +351,9 @@ impl<C: Cluster> Runner<C> {
     /// fails before any line runs.
     pub async fn run_scenario(&mut self, scenario: &Scenario, path: &Path) -> Result<(), Failure> {
         let statements = scenario.statements();
-        // In a simulation, the calls are generated later, so the lines have no JSON to check.
+        // Check the lines against the cluster's state machine before any of them runs. The
+        // exception is a simulation of a custom state machine. Its lines are placeholders, for
+        // which the *drawer* generates calls later, so they have no JSON to check.
         let generates_calls =
             self.machine.as_ref().is_some_and(|machine| machine.drawer().get().is_some());
         if !generates_calls {
@@ -429,17 +445,20 @@ impl<C: Cluster> Runner<C> {
         checked.and(result)
     }
 
-    /// Returns the server that a saved scenario must make the leader before it repeats this
-    /// statement. Returns `None` if there is no leader, if the leader does not matter to the
-    /// statement, or if the recording has already made the current leader lead.
+    /// Returns the leader to record with this statement. The effect of a statement such as
+    /// `crash 2` depends on which server leads. A saved scenario therefore transfers the leadership
+    /// to the recorded leader before it repeats the statement.
+    ///
+    /// Returns `None` if there is no leader, if the leader does not matter to the statement, or if
+    /// this leader is already the last one that was recorded.
     async fn leader_to_record(&self, statement: &Statement) -> Option<ServerId> {
         let leader = self.cluster.leader()?;
         if !self.recording.borrow().needs_leader(leader, statement) {
             return None;
         }
 
-        // In a scenario, skip the check below. It requests the cluster's status, and that request
-        // would change the course of the run.
+        // In a scenario, record the leader without checking that a majority follows it. The check
+        // needs the cluster's status, and requesting that would change the course of the run.
         if !self.scenario_dirs.is_empty() {
             return Some(leader);
         }
@@ -620,6 +639,8 @@ impl<C: Cluster> Runner<C> {
     async fn give(&self, statement: &Statement) -> Result<(), OrderError> {
         match statement {
             Statement::Order(order) => self.order(order).await,
+            // An order such as `cut 1 <-> 2` consists of one order for each direction. Only the
+            // first shows which servers were meant, so that the user sees this once.
             Statement::BothWays { there, back } => {
                 self.order(there).await?;
                 self.cluster.order(back.clone()).await.map(drop)
@@ -667,8 +688,9 @@ impl<C: Cluster> Runner<C> {
         outcome.set(CommandOutcome::of(&result));
         let description = result?;
 
-        // Commands such as `cat` have printed their own output already. Show their description only
-        // after a stale read, because it then says which log index the output reflects.
+        // The description of a `query` is its answer, so it is always printed. Commands such as
+        // `cat` have printed their own output already. Show their description only after a stale
+        // read, because it then says which log index the output reflects.
         let is_stale = call.command.read_consistency() == Some(Consistency::Stale);
         if let FileCommand::Query(..) = call.command {
             self.screen.print(&description);
@@ -787,6 +809,7 @@ impl<C: Cluster> Runner<C> {
 
         let mut logs = Vec::with_capacity(servers.len());
         for server in servers {
+            // The entries up to `log_base` have been compacted, and cannot be shown.
             let base = server.raft.as_ref().map_or(Index(0), |raft| raft.log_base);
             let lines = self.cluster.log(server.id, after.max(base), server.last_log.index).await?;
             logs.push((server.clone(), lines));

@@ -72,6 +72,7 @@ impl Programs {
 
         for server in ids {
             if self.0.borrow().program_of(server) != program {
+                // A server that is down refuses `Stop`. It gets the program, but stays down.
                 let was_up = sandbox.order(Order::Stop(server.into())).await.is_ok();
                 self.0.borrow_mut().by_server.insert(server, program);
                 if was_up {
@@ -116,6 +117,9 @@ impl Programs {
         installed.is_upgrade = true;
         let programs = self.clone();
         let new = blueprint.clone();
+        // `fresh` and `successor` both build an empty state machine. A successor also knows the old
+        // version. While that version is active, it refuses the commands that the old program could
+        // not read.
         sandbox.choose_machines(move |server| match programs.0.borrow().program_of(server) {
             Program::Old => old.fresh(),
             Program::New => new.successor(),

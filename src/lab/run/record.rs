@@ -49,7 +49,7 @@ pub(super) struct Recording {
     /// The `let` statements that were typed to bind a variable to the leader or a follower. Each
     /// tuple has the number of `entries` before the statement, its time, and its text.
     bindings: Vec<(usize, Time, String)>,
-    /// The variables that the statements in `bindings` have set.
+    /// The variables that the statements in `bindings` have set. They all name servers.
     bound: Variables,
     /// The approximate size of the recording as text.
     bytes: usize,
@@ -92,7 +92,9 @@ impl Recording {
             | Statement::BothWays { .. }
             | Statement::Create { .. }
             | Statement::Remove(_) => true,
+            // A setting, such as `latency`, applies to all servers alike.
             Statement::Intervene(order) | Statement::TryIntervene(order) => !order.is_setting(),
+            // A file command depends on the leader only if it is directed at one server.
             Statement::File { call, .. }
             | Statement::TryCall { call, .. }
             | Statement::ExpectUnknownInBackground(call) => call.at.is_some(),
@@ -137,6 +139,7 @@ impl Recording {
             return;
         }
 
+        // The statement sets such a variable. It has no entry, so keep it in `bindings`.
         if let Statement::Let { name, binding: Binding::Leader | Binding::Follower } = statement {
             if let Some(value) = variables.get(name) {
                 self.bound.insert(name.clone(), *value);
@@ -146,7 +149,9 @@ impl Recording {
             return;
         }
 
-        // Stop unless the statement was recorded unchanged, and its text uses a variable.
+        // Otherwise, the text is of use only if it contains a variable, and if the last entry is
+        // exactly this statement. The runner does not record every statement, and it rewrites the
+        // paths and uuids in those that it does.
         let Some(entry) = self.entries.last_mut() else { return };
         if entry.statement != *statement || !text.contains('$') {
             return;
@@ -217,6 +222,8 @@ impl Recording {
                 }
             }
             let mut statement = entry.expected_statement();
+            // The recorded host paths start from the current directory, but a scenario's paths
+            // start from its own.
             relocate(&mut statement, Path::new(""), folder);
             line(&statement);
         }

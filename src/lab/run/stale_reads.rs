@@ -79,12 +79,15 @@ impl StaleReads {
     /// Checks a read of a file. `latest` is the index of the latest acknowledged change when the
     /// read began. `seen` is the index of the answer, or `None` if the file was not found.
     pub(super) fn check(&mut self, name: &str, latest: Index, seen: Option<Index>) {
-        // Only the last change of the file is known. If it was acknowledged while the read was in
-        // progress, the read was allowed to miss it.
+        // Only the last change of the file is known. The read is stale if it has missed that
+        // change, and the change was acknowledged before the read began. A read may miss a change
+        // that is acknowledged while the read is in progress.
         let Some(&change) = self.changes.get(name) else { return };
         let was_acknowledged_before = change <= latest;
         let was_missed = match seen {
             Some(seen) => seen < change,
+            // The file was not found. That is out of date, unless the file may have been deleted or
+            // renamed.
             None => !self.may_be_gone,
         };
         if was_acknowledged_before && was_missed {

@@ -37,7 +37,8 @@ impl<C: Cluster> Runner<C> {
             let same_kind = settings.iter().find(|own| discriminant(*own) == discriminant(wanted));
             let actual = match same_kind {
                 Some(own) => format!("`{own}`"),
-                // Fast failover is the only kind of setting that `settings` can lack.
+                // `settings` has every kind of setting, except that it lists fast failover only if
+                // that is on.
                 None => "no fast failover".to_owned(),
             };
 

@@ -1,5 +1,5 @@
-//! Some simulated worlds test the whole interface of the file store. While such a world is
-//! generated, this module adds to its scenario:
+//! A *world* is a scenario that the simulation generates from a seed. One world in twelve tests the
+//! whole interface of the file store. This module adds the following to such a world:
 //!
 //! - clients that use all commands;
 //! - sometimes a start at an old feature level, which is raised during the run;
@@ -17,9 +17,9 @@ use super::Fault;
 use super::faults::{ScenarioBuilder, leases_hold};
 use super::random::{SimRng, ms};
 
-/// Only the worlds whose seed leaves `REMAINDER` when divided by `EVERY` have these clients. None
-/// of those worlds uses locks, because a lock could not be taken while the store's limits are
-/// lowered.
+/// A world has these clients if `seed % EVERY == REMAINDER`. None of those worlds has clients that
+/// take locks. The two do not mix: these clients sometimes lower the store's limits, and a lock,
+/// which is a file, could then not be taken.
 const EVERY: u64 = 12;
 const REMAINDER: u64 = 9;
 
@@ -36,8 +36,10 @@ pub(super) fn add_clients(
         return false;
     }
 
-    // A third of these worlds begin at an old feature level, and raise it during the run.
+    // Use a separate stream of random numbers, so that these choices do not change the faults.
     let rng = &mut SimRng::for_extra_clients(seed);
+
+    // A third of these worlds begin at an old feature level, and raise it during the run.
     if rng.below(3) == 0 {
         let from =
             *rng.choose(&[FeatureLevel::FIRST, FeatureLevel::LOCKS, FeatureLevel::ATTRIBUTES]);
@@ -59,12 +61,13 @@ pub(super) fn add_clients(
     let clients = Clients { count, time, every, at: None, reading, workload: Workload::All };
     script.add(Duration::ZERO, Statement::Clients(clients));
 
-    // Clock jumps make lease reads unsafe. So add them only to a world whose faults do that anyway,
-    // and which therefore has no lease reads.
+    // Add clock jumps. They would make lease reads unsafe, so add them only to a world that has no
+    // lease reads, because its other faults have ruled them out already.
     if !leases_are_safe {
         let at = rng.duration_around(time / 2);
-        // Jump by more than the week after which uploads expire, because expiry allows for clocks
-        // that are slightly off. One jump is limited to a day (`MAX_DURATION`), so make several.
+        // Make the unfinished multipart uploads expire. Their lifetime is a week, but the store
+        // waits a little longer, to allow for clocks that are slightly off. So jump by eight days.
+        // One jump is limited to a day (`MAX_DURATION`), so that takes eight jumps.
         for _ in 0..=MULTIPART_LIFETIME.as_secs().div_ceil(MAX_DURATION.as_secs()) {
             script.order(
                 at,
@@ -75,8 +78,9 @@ pub(super) fn add_clients(
         // Also set a single clock a day ahead or back.
         let at = rng.duration_around(time / 4);
         let back = rng.below(2) == 0;
-        // Set the leader's clock back, because it stays the leader with that clock. It would lose
-        // its leadership after a jump ahead, so for that jump pick any of the first three servers.
+        // A leader whose clock is set back stays the leader, so aim that jump at the leader. A
+        // leader whose clock jumps ahead loses its leadership, so there is no point in aiming that
+        // jump. It goes to any of the first three servers.
         let servers = if back { Servers::Leader } else { vec![ServerId(rng.within(1, 3))].into() };
         script.order(at, Order::ClockJump { servers, by: MAX_DURATION, back });
     }

@@ -1,5 +1,6 @@
-//! A [`Batch`] runs the worlds of a range of seeds on several threads, and adds up their results in
-//! a [`Report`].
+//! The simulation generates a *world* from each seed: a scenario with random clients and faults. A
+//! [`Batch`] runs the worlds of a range of seeds on several threads, and adds up their results in a
+//! [`Report`].
 
 use std::collections::BTreeMap;
 use std::io;
@@ -104,8 +105,9 @@ impl Report {
         }
     }
 
-    /// Checks the coverage of faults: each fault of the profile should occur in every block of 1000
-    /// seeds. Returns a pair of the block's first seed and the fault wherever one did not.
+    /// Checks that the simulation really injects its faults. `options.profile` selects some kinds
+    /// of fault, and each of them should occur in every block of 1000 seeds. Returns each fault
+    /// that was missing from a block, paired with the first seed of that block.
     ///
     /// Blocks that were not run completely are skipped, as are faults that need more servers than
     /// `options` allows.
@@ -157,7 +159,7 @@ impl Batch {
         TIMEOUT + 4 * self.options.fault_duration.unwrap_or(World::FAULT_DURATION)
     }
 
-    /// Runs the batch with the given functions for generating and running a world. They are trait
+    /// Runs the batch. `expand` generates the world of a seed, and `run` runs it. They are trait
     /// objects, so that this method is not compiled again for each type of state machine.
     pub(super) fn run_with(
         &self,

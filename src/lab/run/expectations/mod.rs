@@ -65,6 +65,7 @@ impl<C: Cluster> Runner<C> {
                 self.poll_until(*within, async || self.check_state(state).await).await
             }
             Expectation::Lasting { state, within, time } => self.lasts(state, *within, *time).await,
+            // A negated expectation holds if the inner one is checked, and found not to hold.
             Expectation::Not(expectation) => {
                 if let Expectation::Content { file, .. } = &**expectation {
                     // The content check treats a read that gets no response as a mismatch, which
@@ -82,7 +83,8 @@ impl<C: Cluster> Runner<C> {
                 self.refused_order(because.as_deref().unwrap_or_default(), order).await
             }
             Expectation::Linearizable => self.linearizable().await,
-            // No alarm of the custom state machine may be overdue.
+            // A custom state machine can set an alarm, which is a time at which it wants to be
+            // woken. No such alarm may be overdue.
             Expectation::Woken => self.own_machine().woken().await,
             // Servers that run a student's Raft, in the exercise, have a progress check of their
             // own.
@@ -170,7 +172,8 @@ impl<C: Cluster> Runner<C> {
                 Ok(ids) => self.has_entry(status, &ids, *entry).await?,
                 Err(found) => Err(found),
             },
-            // The chronicle is the invariant monitor's record of all that has happened in the run.
+            // The next five states are about the past. They are looked up in the *chronicle*, which
+            // is the invariant monitor's record of all that has happened in the run.
             ClusterState::Committed(entry) => {
                 require(self.chronicle(|it| it.is_committed(*entry))?, "no server has committed it")
             }
@@ -195,6 +198,8 @@ impl<C: Cluster> Runner<C> {
                 "no read has missed a change that was acknowledged before it",
             ),
             ClusterState::Violated(property) => self.violated(*property)?,
+            // `Holder` asks the cluster who holds a lock. `Lost` asks a named client whether it has
+            // noticed that it has lost its lock. `caller(None)` may contact any server.
             ClusterState::Holder { lock, holder } => {
                 self.caller(None)?.check_holder(lock, holder.as_deref()).await?
             }
@@ -272,6 +277,8 @@ impl<C: Cluster> Runner<C> {
         if let Some(false_read) = calls.false_read() {
             return Ok(Err(false_read.to_owned()));
         }
+        // The simulated clients that use all commands are not in the history. A reference model of
+        // the file store has checked each of their responses instead.
         if let Some(model) = &calls.model {
             let model = model.borrow();
             match model.violation() {
@@ -310,6 +317,8 @@ impl<C: Cluster> Runner<C> {
 
     /// Expects the order to be refused, for a reason that contains `because`.
     async fn refused_order(&self, because: &str, order: &Statement) -> CheckResult {
+        // An order that needs a sandbox cannot even be tried on another cluster. Fail here, so that
+        // this error does not pass for the expected refusal.
         if order.needs_sandbox() {
             self.sandbox()?;
         }
@@ -343,6 +352,8 @@ impl<C: Cluster> Runner<C> {
 
     /// Expects a `propose` or a `query` to have this reply.
     async fn reply(&self, expected: &Json, FileCall { at, command }: &FileCall) -> CheckResult {
+        // The blueprint describes the custom state machine's types. Use it to respell the expected
+        // JSON as the machine would write it, so that the two replies can be compared as text.
         let blueprint = self.blueprint().expect("invariant: a line is checked before it runs");
         let expected = normal_form(blueprint, command, expected).map_err(Failure::Other)?;
 
@@ -415,6 +426,8 @@ impl<C: Cluster> Runner<C> {
             // Work out how much longer to wait: for the state to last, or for it to begin.
             let left = match found {
                 Ok(()) => {
+                    // A streak counts from the end of the grace period at the latest. Otherwise,
+                    // the delay before the first check would be added to the wait.
                     let (since, _) = *streak.get_or_insert((elapsed.min(within), leader));
                     (since + time).saturating_sub(elapsed)
                 }
@@ -577,6 +590,7 @@ fn check_leader(
 fn role_of(server: &ServerStatus) -> Role {
     match server.role {
         _ if server.is_down() => Role::Dead,
+        // A stale leader still believes that it leads, but another server leads a later term.
         Some(RoleKind::Leader) if server.stale => Role::Stale,
         Some(RoleKind::Leader) => Role::Leader,
         Some(RoleKind::PreCandidate) => Role::PreCandidate,

@@ -47,6 +47,7 @@ impl Contender {
     }
 
     pub(super) async fn run(mut self) {
+        // `pause` sleeps for a random time, and returns `false` once the client's time is up.
         while self.client.pause().await {
             match self.client.random_below(LOCKS.len() as u64) {
                 0 => self.hold_with_a_guard(LOCKS[0]).await,
@@ -57,6 +58,8 @@ impl Contender {
 
     /// Takes a lock, uses it and usually releases it, all with explicit calls.
     async fn hold_with_calls(&mut self, lock: &'static str) {
+        // Try once to take the lock, with an empty value. `record` makes the call, and adds it to
+        // the history. The future that it is given yields a token only if it takes a lock.
         let client = self.any_server();
         let ttl = self.ttl;
         let take = async { client.take(lock, "", ttl).await.map(|it| Some(it.token)) };
@@ -117,7 +120,8 @@ impl Contender {
     /// when the contender sees it.
     async fn stall_amid<T>(&mut self, call: impl Future<Output = T>) -> T {
         let mut call = pin!(call);
-        // Stall in 3 of 16 calls: after the first, the second or the third poll.
+        // Draw one of 16 numbers. 0, 1 and 2 stall the call after its first, second or third poll.
+        // With the other 13, the call runs normally.
         let mut extra_polls = self.client.random_below(16);
         if extra_polls > 2 {
             return call.await;
@@ -135,6 +139,7 @@ impl Contender {
             return output;
         }
 
+        // The call is still pending. Leave it unpolled for about one TTL, and then finish it.
         self.stall(self.now()).await;
         call.await
     }
@@ -167,6 +172,7 @@ impl Contender {
         caller.calls.borrow_mut().end_on_lock(&pending, self.now(), outcome);
 
         let Ok(guard) = guard else { return };
+        // For the statistics, an attempt that took more than half a TTL counts as having waited.
         if self.now() > began + self.ttl / 2 {
             self.count("taken after waiting");
         }
@@ -179,8 +185,10 @@ impl Contender {
         }
     }
 
-    /// Uses the ledger for up to twice the TTL, or until the guard has lost the lock. Reports to
-    /// the invariant monitor when the guard starts and stops believing that it holds the lock.
+    /// Uses the ledger for up to twice the TTL, or until the guard has lost the lock.
+    ///
+    /// A lock must not expire while its guard still believes that it holds the lock. So that the
+    /// invariant monitor can check this, the contender reports when that belief starts and stops.
     async fn work_under(&mut self, guard: &Lock, taken: Taken) {
         let recorder = self.client.recorder.clone();
         let token = taken.token.index();
@@ -213,6 +221,8 @@ impl Contender {
         }
         let replaces = choice == 2;
 
+        // Write a unique line with the fencing token. `write` is the actual call, and `change`
+        // describes it for the history.
         self.lines += 1;
         let line = Bytes::from(format!("{}.{}\n", self.client.caller.number, self.lines));
         let content = Content(line.clone());

@@ -32,7 +32,7 @@ use contenders::Contender;
 
 /// The files that the clients share.
 const NAMES: [&str; 5] = ["ants", "bees", "cats", "dogs", "eels"];
-/// A file of several chunks, which is always replaced as a whole.
+/// The name of a file that is longer than one upload chunk. It is always replaced as a whole.
 const LARGE: &str = "flock";
 /// Each command is chosen by a random number below 1000. The numbers in this range choose a read
 /// with the client's configured consistency.
@@ -43,6 +43,7 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(4);
 /// One simulated client. The other workloads use it too, for pacing and for random choices.
 pub(super) struct WorkloadClient {
     pub(super) caller: Caller,
+    /// The cluster's event recorder, through which a client reports to the invariant monitor.
     pub(super) recorder: Recorder,
     rng: ChaCha8Rng,
     /// How many servers the cluster started with.
@@ -153,8 +154,9 @@ impl WorkloadClient {
         let replace = self.random_below(2) == 0;
         let other = self.random_name();
         let mut choice = self.random_below(1000);
-        // Half of the clients that are pinned to a server only read. If that server is a deposed
-        // leader, a write would keep the client waiting, and it could not test the server's reads.
+        // A client that is pinned to a deposed leader can test whether that server returns outdated
+        // data. But a write to that server would leave the client waiting instead of reading. So
+        // half of the pinned clients only read.
         let only_reads = self.pinned && self.caller.number.is_multiple_of(2);
         if only_reads {
             choice = READS.start;
@@ -165,15 +167,18 @@ impl WorkloadClient {
         // The results can be dropped, because the caller records them in the history.
         match choice {
             0..380 => drop(caller.append_data(file, line.into()).await),
+            // Read the file, and append only if it has not changed since.
             380..420 => {
                 if let Ok(seen) = self.caller.read(file, LINEARIZABLE, |_| Ok(())).await {
                     drop(caller.append_if(&seen, line).await);
                 }
             }
             420..450 if file != other => drop(caller.append_both([file, other], &line).await),
+            // `append_both` needs two different files, so skip this turn.
             420..450 => {}
             _ if READS.contains(&choice) => {
                 let seen = caller.read(file, self.reading, |_| Ok(())).await;
+                // A stale read is not in the history, so verify its result separately.
                 if let (Ok(seen), Consistency::Stale) = (seen, self.reading) {
                     self.caller.check_stale(&seen).await;
                 }

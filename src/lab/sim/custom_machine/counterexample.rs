@@ -1,9 +1,14 @@
 //! When the simulation of a custom state machine fails, it reports a [`Counterexample`]: the shrunk
 //! scenario, the likely cause, and the command that runs it again.
 //!
-//! To *shrink* a scenario is to remove as many statements as possible while it still fails. What is
-//! left suggests the cause. For example, if a snapshot is left, the state machine probably omits
-//! part of its state from snapshots.
+//! The simulation runs *worlds*, which are scenarios that it generates from seeds. To *shrink* a
+//! scenario is to remove as many statements as possible while it still fails. What is left suggests
+//! the cause. For example, if a snapshot is left, the state machine probably omits part of its
+//! state from snapshots.
+//!
+//! Some worlds rehearse an upgrade. They start with `install old`, which gives every server the
+//! previous version of the state machine. `raise` later activates the new version, which runs the
+//! machine's `migrate` function.
 
 use std::env;
 use std::fmt::{self, Formatter};
@@ -64,7 +69,8 @@ struct Report {
     machine: &'static str,
     scenario: Scenario,
     violation: Violation,
-    /// The seed of the world that the scenario was shrunk from, and that world's number of orders.
+    /// The seed of the world that the scenario was shrunk from, and that world's number of
+    /// *orders*. In the report, every statement besides settings and waits counts as an order.
     world: Option<(u64, usize)>,
     /// The file that contains the scenario, or the reason why there is none.
     file: io::Result<PathBuf>,
@@ -98,6 +104,8 @@ impl Features {
         let mut is_raised = false;
         let mut calls_after_raise = false;
         for (_, statement) in scenario.statements() {
+            // The statements are visited in order. So `raise` counts only after `install old`, and
+            // a call, which is a `Statement::File`, counts only after such a `raise`.
             match statement {
                 Statement::Install { program: Program::Old, .. } => is_upgrade = true,
                 Statement::Raise => is_raised = is_upgrade,
@@ -128,7 +136,8 @@ pub(super) enum Origin<'a> {
     World { seed: u64, scenario: &'a Scenario },
     /// A saved scenario file that was replayed.
     File(&'a Path),
-    /// The failure needs no scenario, because the state machine's types alone show it.
+    /// There is no scenario to run. The failure was found by comparing the types of the old and the
+    /// new version of the state machine.
     Types,
 }
 
@@ -148,6 +157,7 @@ impl Counterexample {
                 (Some((seed, count_orders(original))), save(machine, &text))
             }
             Origin::File(path) => (None, std::path::absolute(path)),
+            // There is no file. The report has no scenario either, so it never shows this error.
             Origin::Types => (None, Err(io::ErrorKind::NotFound.into())),
         };
         let test = test.map(str::to_owned);
@@ -205,6 +215,9 @@ impl Counterexample {
             return None;
         }
 
+        // The state machine is the likely culprit if it has broken its own invariant, has stopped a
+        // server, or has given different results on two of its copies. But jangada is more likely
+        // at fault if the failure needs faults or concurrent calls, and involves no snapshot.
         let breaks_invariant = violation.property.starts_with(INVARIANT);
         let stops_server = violation.property.starts_with(PANIC) || violation.property == ERROR;
         let is_machine_violation = breaks_invariant || stops_server || violation.is_difference();
@@ -229,6 +242,7 @@ impl Counterexample {
         } else if is_raised {
             Some(MIGRATION_DIFFERS)
         } else if breaks_invariant {
+            // The calls alone break the invariant, so the scenario says all there is to say.
             None
         } else if stops_server {
             Some(STOPS_SERVERS)

@@ -1,9 +1,9 @@
 //! A simulation that passes proves little if its generator never reaches the interesting cases.
 //! [`Coverage`] counts the kinds of commands and replies, and warns of those that never occurred.
 //!
-//! The counts come from replaying each world's log on a `Specimen`, which is a copy of the state
-//! machine outside any server. `Shapes` describes the machine's types, and so knows which kinds
-//! exist.
+//! A simulation runs many *worlds*, which are scenarios that it generates from seeds. The counts
+//! come from replaying each world's log on a `Specimen`, which is a copy of the state machine
+//! outside any server. `Shapes` describes the machine's types, and so knows which kinds exist.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -58,7 +58,9 @@ impl Counts {
         };
 
         for &(index, input) in inputs {
-            // An input that is not a command is counted only if it wakes the state machine.
+            // `take` applies an input to the copy. Besides commands, there are inputs that advance
+            // the time or activate a version. Of those, count only an advance of the time that
+            // fires an alarm. That shows in `calls`, which counts the calls into the state machine.
             let Input::Command(_, command) = input else {
                 let calls_before = copy.calls();
                 copy.take(index, input)?;
@@ -141,8 +143,9 @@ impl Counts {
                 continue;
             }
 
-            // A read-only command never changes the state either, and deserves no warning. It can
-            // be recognized by its replies, which vary and are not all errors.
+            // This kind of command never changed the state. That is fine for a read-only command,
+            // whose replies vary and are not all errors. So warn only if the command always got the
+            // same reply, or always got an error.
             let is_refusal = |(reply, _): &(&str, u64)| reply.split('(').next() == Some("Err");
             let has_constant_reply = self.replies[command].len() == 1;
             let is_always_refused = replies.iter().all(is_refusal);

@@ -1,5 +1,7 @@
 //! Generates random bucket settings, and the tags that their rules match, for simulated clients.
 //!
+//! The clients consult `self.state`, which is the state of a reference model of the file store.
+//!
 //! The random choices use helpers of `AllCommands`. `below(n)` returns a number in `0..n`,
 //! `one_in(n)` is true with a probability of 1/n, and `maybe(f)` returns either `None` or a value
 //! from `f`. `kind(label, x)` returns `x`, and adds a label to `kinds`, under which the call is
@@ -17,6 +19,7 @@ impl AllCommands {
     /// applied.
     pub(super) async fn keep_configuring(&mut self) {
         for _ in 0..12 {
+            // Each command is a call of its own, so forget the labels of the previous one.
             self.kinds.clear();
             let command = self.configure_bucket();
             self.change(command, Bytes::new(), None).await;
@@ -28,6 +31,7 @@ impl AllCommands {
         let name = self.bucket();
         let mut change = BucketChange::default();
         if self.one_in(8) {
+            // Reset every setting to its default.
             change = BucketSettings::default().into();
         } else {
             // One time in three, set a quota close to the bucket's size, so that it is nearly used
@@ -57,6 +61,7 @@ impl AllCommands {
         tags.iter().map(|&(key, value)| (key.to_owned(), value.to_owned())).collect()
     }
 
+    /// Chooses a prefix of the file names in a bucket. The empty prefix matches every file.
     fn prefix(&mut self) -> String {
         (*self.choose(&["", "", "d", "d/", "x"])).to_owned()
     }

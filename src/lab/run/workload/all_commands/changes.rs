@@ -1,13 +1,19 @@
 //! Generates random changes for the simulated clients that use all commands of the file store, with
 //! content, preconditions and idempotency keys.
 //!
+//! `self.model` is a reference model of the file store, and `self.state` is its state when the
+//! client began to generate the change. The clients consult them so that most commands refer to
+//! files and uploads that exist. Some commands are invalid on purpose, because the model also
+//! predicts refusals.
+//!
 //! `self.below(n)` returns a random number in `0..n`, so the ranges of each `match self.below(n)`
 //! are the weights of its cases. `self.one_in(n)` is true with a probability of 1/n, and
 //! `self.maybe(f)` returns either `None` or a value from `f`. `self.kind(label, x)` returns `x`,
 //! and adds a label to `self.kinds`, under which the call is counted in the statistics.
 //!
 //! Content either travels in the command itself, or is *staged*: sent in advance as the chunks of
-//! an upload, to which the command then refers.
+//! an upload, to which the command then refers. Such a staged upload is not a *multipart upload*,
+//! which builds a file from numbered parts, as in S3. The content of one part may be staged, too.
 
 use std::rc::Rc;
 
@@ -40,9 +46,12 @@ impl AllCommands {
     /// Generates one random change, and sends it.
     pub(super) async fn make_a_change(&mut self) {
         let (command, data) = match self.below(19) {
+            // Some changes lower the store's limits, which makes most writes fail. Restore the
+            // limits soon afterwards.
             0..4 if self.has_lowered_limits() => (self.restore_limits(), Bytes::new()),
             0..8 => self.file_change().await,
             8..12 => self.multipart_step().await,
+            // A batch of two or three changes, each of which has a condition one time in six.
             12..14 => {
                 let mut parts = Vec::new();
                 for _ in 0..2 + self.below(2) {
@@ -56,6 +65,8 @@ impl AllCommands {
             14..16 => (self.configure_bucket(), Bytes::new()),
             _ => (self.store_change(), Bytes::new()),
         };
+
+        // Add a condition one time in three, and sometimes an idempotency key.
         let command = self.with_condition(command, 3);
         let key = self.key();
         self.change(command, data, key).await;
@@ -63,6 +74,8 @@ impl AllCommands {
 
     /// Generates a change of a single file, which can also be part of a batch.
     async fn file_change(&mut self) -> Change {
+        // `file` is the file that the command acts on, and usually exists. `uuid` and `name` are
+        // for the file that the command creates, or for the target of a rename.
         let uuid = self.new_uuid();
         let name = self.any_name();
         let file = self.reference();
@@ -73,6 +86,7 @@ impl AllCommands {
                 self.kind("delete", Command::Delete { file })
             }
             0..2 => {
+                // `stage(None)` says how to stage the content of a new file, if it is staged.
                 let (size, upload, data) = self.content(stage(None)).await;
                 let command = Command::Create { uuid, name, size, upload, replace };
                 return (self.kind("create", command), data);
@@ -114,6 +128,8 @@ impl AllCommands {
         (command, Bytes::new())
     }
 
+    /// Generates an append to a random file. Staged content needs a different command than content
+    /// that travels in the command.
     async fn append(&mut self) -> Change {
         let (file, known) = self.some_file();
         let (size, upload, data) = self.content(stage(known.map(|file| file.uuid))).await;
@@ -158,9 +174,10 @@ impl AllCommands {
             5..7 => {
                 let (file, known) = self.some_file();
                 let size = known.as_ref().map_or(0, |file| file.size());
-                // A copy may consist of only a limited number of pieces. A file from a multipart
-                // upload has the pieces of all its parts, so copy only a short range of such a
-                // file, or of a large one.
+                // The store keeps a file's content as *pieces*, which are contiguous ranges, and
+                // limits how many pieces a copy may have. A file from a multipart upload has the
+                // pieces of all its parts. So copy at most 60 bytes of such a file, or of a large
+                // one. `layout` lists a file's parts, and is empty for any other file.
                 let may_copy_all =
                     known.is_some_and(|file| file.layout.is_empty() && size < MANY_BYTES);
                 let start = self.below(size + 1);
@@ -206,6 +223,7 @@ impl AllCommands {
         let mut completion = Completion::new(labels.filter(|_| !self.one_in(8)).collect());
         match self.below(12) {
             0 => completion.parts.reverse(),
+            // Require a minimum size that most of the generated parts do not reach.
             1 => completion.min_part_bytes = 1024,
             2 => completion.replace = false,
             3..6 => {
@@ -245,6 +263,7 @@ impl AllCommands {
                 let mut key = AccessKey::new(self.access_key(), [self.below(256) as u8; 32]);
                 key.label = self.text();
                 key.grants.insert(self.bucket(), *self.choose(&ACCESS));
+                // The name `*` grants access to every bucket.
                 if self.one_in(2) {
                     key.grants.insert("*".to_owned(), *self.choose(&ACCESS));
                 }
@@ -266,9 +285,9 @@ impl AllCommands {
         }
     }
 
-    /// Generates random content, and sometimes stages it in two chunks. Returns
-    /// `(size, Some(upload ID), no data)` if the content was staged, and `(size, None, content)`
-    /// otherwise.
+    /// Generates random content, and one time in four stages it in two chunks. Returns the size of
+    /// the content, the ID of the staged upload if there is one, and the data that the command must
+    /// carry itself. That data is empty if the content was staged.
     ///
     /// `stage` takes the upload's ID and a chunk's offset. It returns the label for the statistics,
     /// and the command that stages the chunk. If staging a chunk fails, the upload is returned
@@ -279,11 +298,11 @@ impl AllCommands {
     ) -> (u64, Option<Uuid>, Bytes) {
         let line = self.text() + "\n";
         let size = match self.below(48) {
-            // The store buffers up to 64 KiB at the end of a file before it turns them into a
-            // piece. Exceed that size.
+            // The store buffers up to 64 KiB at the end of a file before it stores them as a
+            // separate piece of the content. Exceed that size.
             0 => (64 << 10) + self.below(8 << 10) as usize,
-            // The store can combine the hashes of parts at multiples of 1024 bytes. Cover that
-            // case.
+            // If the parts of a multipart upload meet at multiples of 1024 bytes, the store can
+            // compute the file's hash from the hashes of the parts. Cover that case.
             1..12 => 1024 * (1 + self.below(2) as usize),
             12 => return (0, None, Bytes::new()),
             _ => line.len(),
@@ -293,8 +312,9 @@ impl AllCommands {
             return (size as u64, None, content);
         }
 
-        // Stage the content. Each chunk is a command of its own, so set aside the kinds that were
-        // collected for the enclosing command.
+        // Stage the content. Each chunk is sent as a command of its own, and counted under its own
+        // label. So set aside the labels of the command that will use the content, and restore them
+        // afterwards.
         let upload = self.new_uuid();
         let cut = 1 + self.below(size as u64 - 1) as usize;
         let kinds = std::mem::take(&mut self.kinds);
@@ -395,10 +415,14 @@ impl AllCommands {
     /// Sometimes generates an idempotency key: a new one, or one that any of the clients may have
     /// used, perhaps long ago or for another request.
     fn key(&mut self) -> Option<IdempotencyKey> {
+        // A key consists of a client ID and a serial number. All simulated clients share the IDs 1
+        // and 2, so that they repeat each other's keys.
         let client = 1 + self.below(2);
         let highest = self.model.borrow().highest_key(client);
-        // The store remembers only the last `KEY_WINDOW` serial numbers of a client. Cases 6 and 11
-        // probe the edge of that window.
+        // The store remembers only the last `KEY_WINDOW` serial numbers of a client, and refuses
+        // older ones. Two cases probe the edge of that window. Case 6 jumps so far ahead that
+        // `highest` becomes the oldest number in the window. Case 11 repeats the oldest number in
+        // the window, or the one before it.
         let (kind, serial) = match self.below(40) {
             0..6 => ("new key", highest + 1),
             6 => ("new key", highest + KEY_WINDOW - 1),
@@ -408,7 +432,7 @@ impl AllCommands {
         };
         if kind == "repeated key" {
             // The store will not execute a command with a repeated key, so do not count the command
-            // under its own kinds.
+            // under its own labels.
             self.kinds.clear();
         }
 

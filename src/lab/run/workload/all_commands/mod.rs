@@ -1,5 +1,6 @@
-//! These simulated clients use every command and query of the file store, on files for which a
-//! [model](crate::model) predicts each response.
+//! These simulated clients use every command and query of the file store. A [model](crate::model)
+//! checks their responses. It is a simple second implementation of the store, which executes the
+//! same commands in the order of the log, and so predicts each response.
 //!
 //! The clients consult the model to choose names, revisions and ETags. Those are correct when the
 //! request is sent, but often outdated by the time that it is applied.
@@ -47,7 +48,7 @@ pub(super) struct AllCommands {
     state: Rc<State>,
     /// The kinds of the call that is being generated.
     kinds: Vec<&'static str>,
-    /// How many unique texts the client has generated.
+    /// How often `text` has been called. The count makes each of its texts unique.
     texts_generated: u64,
     /// The log index up to which the client has fetched the store's feed of changes.
     watched: u64,
@@ -63,7 +64,8 @@ impl<C: Cluster> Runner<C> {
         let model = calls.model.get_or_insert_with(|| {
             let model = Rc::new(RefCell::new(Model::new()));
 
-            // Track the servers' clocks: first from the past events, then from each new one.
+            // The model checks that a wrong clock does not make files expire early. So let it track
+            // the servers' clocks: first from the past events, then from each new one.
             let mut clocks = Clocks::new(recorder.clock(), servers);
             for event in &recorder.latest(usize::MAX) {
                 clocks.follow(&event.kind);
@@ -116,7 +118,8 @@ impl AllCommands {
             let _ = tokio::time::timeout(timeout, self.turn()).await;
         }
 
-        // Do not leave the store with lowered limits.
+        // Some changes lower the store's limits on sizes and files. Do not leave them lowered.
+        // `state(0)` is the model's state 0 changes ago, which is the current one.
         self.state = self.model.borrow().state(0);
         if self.has_lowered_limits() {
             self.kinds.clear();
@@ -132,7 +135,9 @@ impl AllCommands {
         self.state = self.model.borrow().state(0);
         self.kinds.clear();
 
-        // First discard any chunks that this client has staged in an earlier turn and not used.
+        // A client may *stage* content, which means sending it ahead of the command that uses it.
+        // If an earlier turn has left staged content unused, this turn discards it. Otherwise,
+        // three turns in five make a change, and the others send a query.
         let left_over = self.state.staged.keys().find(|(owner, _)| *owner == session).copied();
         if let Some((_, upload)) = left_over {
             self.kinds.push("discard");
@@ -146,6 +151,7 @@ impl AllCommands {
 
     /// Sends a change, and checks its result against the model. Returns whether it succeeded.
     async fn change(&mut self, command: Command, data: Bytes, key: Option<IdempotencyKey>) -> bool {
+        // The client sometimes contacts only one random server, which may not be the leader.
         let mut client = self.client.random_caller().client;
         let Ok(session) = client.session().await else { return false };
         if let Some(key) = key {
@@ -164,8 +170,9 @@ impl AllCommands {
     /// Sends a query, and checks its answer against the model.
     async fn query(&mut self, query: Query) -> Result<ClientResponse, ClientError> {
         let mut consistency = if self.one_in(4) { Consistency::Stale } else { self.client.reading };
-        // `Usage` reports the store's limits, and must not be a stale read. It could reach a server
-        // that has applied nothing yet, whose limits the model has never seen.
+        // `Usage` reports the store's limits, and must not be a stale read. A stale read could
+        // reach a server that has applied no entry yet. The model does not know which limits a
+        // store has before its first entry, so it could not check that answer.
         if query == Query::Usage {
             consistency = Consistency::default();
         }

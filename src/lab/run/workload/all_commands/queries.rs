@@ -1,6 +1,10 @@
 //! Generates random queries for simulated clients: for current files, earlier versions, and pages
 //! of changes.
 //!
+//! `self.model` is a reference model of the file store, which checks each answer. The clients also
+//! consult it to choose what to ask for. `self.some_file()` returns a file name, and the model's
+//! record of that file if it exists.
+//!
 //! `self.below(n)` returns a random number in `0..n`, so the ranges of each `match self.below(n)`
 //! are the weights of its cases. `self.one_in(n)` is true with a probability of 1/n, and
 //! `self.maybe(f)` returns either `None` or a value from `f`. `self.kind(label, x)` returns `x`,
@@ -20,6 +24,8 @@ impl AllCommands {
         let query = match self.below(15) {
             0..2 => return self.watch().await,
             2..4 => self.about_the_past(),
+            // The next two queries wrap another query in a condition: that the bucket exists, or
+            // that the access key has this permission in the bucket.
             4 => {
                 let bucket = self.bucket();
                 let query = Box::new(self.about_the_present());
@@ -107,6 +113,8 @@ impl AllCommands {
                 self.kind("get", Query::Get { file, span, limit })
             }
             5 => {
+                // A file's *layout* lists the parts of the multipart upload that created it. If the
+                // file does not exist, ask for the nil uuid, which no file has.
                 let uuid = known.map_or(Uuid::nil(), |file| file.uuid);
                 self.kind("layout", Query::Layout { uuid })
             }
@@ -123,6 +131,7 @@ impl AllCommands {
                 self.kind("list multiparts", Query::Multiparts { selection, after_id })
             }
             7 => {
+                // If no multipart upload is open, ask for one that does not exist.
                 let known = self.some_upload().map(|(upload, _)| upload);
                 let upload = known.unwrap_or_else(|| Multipart::new(file, Uuid::nil()));
                 let after = self.below(2) as u32;
@@ -154,6 +163,7 @@ impl AllCommands {
                 )
             }
             (2, _) => self.kind("stat at", Query::StatAt { file, index }),
+            // Only a file from a multipart upload has a layout.
             (3, Some(known)) if !known.layout.is_empty() => {
                 self.kind("layout", Query::LayoutAt { file, index })
             }
