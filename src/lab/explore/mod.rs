@@ -10,8 +10,10 @@
 //!
 //! The state space is reduced without losing any behaviour:
 //!
-//! * **Time stands still**, and every timeout is zero: any timer may fire at any time. Check-quorum
-//!   and leader stickiness need a clock, so they are off, and heartbeat rounds have no effect.
+//! * **Time stands still**, and every timeout is zero: any timer may fire at any time. Two features
+//!   need a clock, and are therefore off: check-quorum (a leader steps down if it does not hear
+//!   from a quorum) and leader stickiness (a server refuses to vote while it hears from a leader).
+//!   The sequence numbers of heartbeats, called *rounds*, then have no effect either.
 //! * **The set of messages only grows.** A delivered message remains in the network: it may arrive
 //!   again, late, or in any order, and a message that is never delivered is lost. So loss,
 //!   duplication, delay and reordering need no transitions of their own, and the number of messages
@@ -29,14 +31,17 @@
 //!
 //! * A message is dropped once its sender and its receiver have moved past its term, if the
 //!   receiver would only ignore or refuse it.
-//! * A message that says that its sender is recovering is dropped once the sender has recovered.
+//! * A server that joins with an empty disk is *recovering*: it does not count towards a quorum
+//!   yet, and says so in its messages. Those messages are dropped once the server has recovered.
 //! * The term and the vote are durable immediately. A real server sends nothing until they are
 //!   durable, so a crash in between is equivalent to a crash before the event.
 //!
-//! The search expands the least advanced states first (low terms, short logs). In that order, it
-//! rarely expands a state and only later finds the same state with more messages. After a
-//! violation, a second, breadth-first search finds a shortest counterexample, which is reported in
-//! words.
+//! To *expand* a state is to try every possible event in it. That work is wasted if the search
+//! later reaches the same servers with more messages. To make this rare, the search expands the
+//! least advanced states first (low terms, short logs).
+//!
+//! After a violation, a second, breadth-first search finds a shortest counterexample, which is
+//! reported in words.
 
 mod bit_set;
 mod cache;

@@ -20,8 +20,9 @@ pub(crate) struct Packet {
 }
 
 impl Packet {
-    /// Creates a packet. Clears the heartbeat round and the `forced` field of a vote request, so
-    /// that the explorer does not distinguish messages by them.
+    /// Creates a packet. Clears two fields that have no effect in the explorer, so that messages
+    /// that differ only in them are equal: `round`, the sequence number of the leader's heartbeat,
+    /// and `forced`, which says who told a candidate to start its election.
     pub(crate) fn new(
         from: ServerId,
         to: ServerId,
@@ -80,6 +81,8 @@ impl Packet {
         )
     }
 
+    /// Returns whether the message says that its sender is *recovering*: it has started with an
+    /// empty disk, and does not count towards a quorum yet. Only such a server sends `Rejoin`.
     pub(crate) fn is_from_recovering_sender(&self) -> bool {
         match &self.message {
             Message::AppendEntriesReply(reply) => reply.recovering,

@@ -52,7 +52,7 @@ pub(crate) fn search(
 /// The order in which states are expanded.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Order {
-    /// The least advanced cluster first, which skips the most states.
+    /// The least advanced cluster (low terms, short logs) first, which skips the most states.
     Progress,
     /// Breadth-first, which finds a shortest counterexample.
     Depth,
@@ -61,7 +61,9 @@ enum Order {
 struct Search {
     bounds: Bounds,
     order: Order,
+    /// Lists and applies the transitions of a state.
     world: World,
+    /// The states reached so far, each under a number.
     visited: VisitedStates,
     /// The numbers of the states that are yet to be expanded, by priority. The lowest key is
     /// expanded first.
@@ -115,8 +117,10 @@ impl Search {
     fn expand(&mut self, number: u32) -> Result<(), Verdict> {
         // Skip the state if a state that was reached later subsumes it.
         let Some(state) = self.visited.state(number) else { return Ok(()) };
+        // A transition is one action at one server; `place` is that server's ID minus 1.
         for (place, action) in self.world.moves(&state) {
             match self.world.apply(&state, place, action) {
+                // The action changes nothing.
                 Ok(None) => {}
                 Ok(Some(next)) => {
                     self.transitions += 1;
@@ -137,6 +141,8 @@ impl Search {
 
     /// Adds a state to the frontier, unless a visited state subsumes it.
     fn add(&mut self, state: &State, parent: Option<u32>) {
+        // Use the canonical form, in which states that differ only in server IDs are equal.
+        // `network` is the set of messages, and `row` is everything else except the crash count.
         let (row, network) = self.world.canonical(state);
         let canonical = (row, network, state.spent.crashes);
         let keep_shortest_paths = self.order == Order::Depth;

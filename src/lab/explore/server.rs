@@ -41,6 +41,8 @@ struct Disk {
     staged: VecDeque<Write>,
     /// The initial configuration; empty for a server that joins.
     founding: Arc<Configuration>,
+    /// Whether the server has joined with an empty disk, and does not count towards a quorum yet.
+    /// The core ends this state with `Effect::SaveRecovered`.
     recovering: bool,
 }
 
@@ -57,7 +59,7 @@ struct Write {
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Action {
-    /// The message with this number arrives.
+    /// A message arrives. The number identifies it in the explorer's table of packets.
     Deliver(u32),
     /// The server's timer fires. All timeouts are zero in the explorer, so the timer is always due.
     Timer,
@@ -89,7 +91,8 @@ pub(crate) struct Step {
     pub(crate) facts: Vec<ServerFact>,
 }
 
-/// A [`Fact`] without the server that it is about.
+/// A [`Fact`] without the server that it is about. A field `write` is the number of a write to the
+/// disk, by which a later `Durable` refers to that write.
 #[derive(Clone, Debug)]
 pub(crate) enum ServerFact {
     /// The server started from this state of its disk.
@@ -125,6 +128,8 @@ impl ServerFact {
         let mut observe = |fact: Fact<'_>| monitor.observe(&fact);
         match *self {
             Self::Started { term, voted_for, ref founding, ref log, recovering } => {
+                // A crash and the restart are one action, so report the crash first. The explorer
+                // takes no snapshots, so the log on the disk has no compacted prefix.
                 observe(Fact::Ended { server })?;
                 let disk = DiskState {
                     term,
@@ -160,6 +165,8 @@ impl ServerFact {
             Self::Became { role, term, .. } => observe(Fact::Became { server, role, term }),
             Self::Committed { index } => observe(Fact::Committed { server, index }),
             Self::Applied { index, entry, answered } => {
+                // The explorer has no state machine and no sessions, so there is no answer or
+                // request to report.
                 observe(Fact::Applied { server, index, entry, answer: &[], request: None })?;
                 if answered { observe(Fact::Answered { server, index }) } else { Ok(()) }
             }
@@ -170,7 +177,9 @@ impl ServerFact {
 /// The settings that all servers of an exploration share.
 #[derive(Clone)]
 pub(crate) struct Setup {
+    /// The total number of servers, including those that join.
     pub(crate) servers: u64,
+    /// The initial configuration.
     pub(crate) founding: Arc<Configuration>,
     pub(crate) pre_vote: bool,
     /// The membership change that the operator requests in `Action::Change`.
@@ -294,6 +303,8 @@ impl Server {
         catch_unwind(handle).map_err(|panic| {
             panic_message(&*panic).unwrap_or("a panic without a text").to_owned()
         })?;
+        // Reset the details that have no effect in the explorer, such as the order in which votes
+        // arrived, so that equivalent states are equal.
         step.server.node.normalize_for_exploration();
         Ok(step)
     }
@@ -329,20 +340,26 @@ impl Step {
                 let disk = Disk { staged: VecDeque::new(), ..self.server.disk.clone() };
                 self.server = setup.start(self.server.id, disk);
                 self.facts.push(self.server.started());
+                // The restarted server applies the entries that it knows to be committed again,
+                // from the start of its log.
                 self.commit(Index(0), self.server.node.commit_index());
             }
         }
     }
 
-    /// Steps the core and carries out its effects. The term and the vote are written and synced
-    /// immediately, together with all earlier writes. A real server sends nothing until that sync
-    /// completes, so no other server could notice the difference.
+    /// Steps the core and carries out its effects. The core sees only the metadata of entries, so
+    /// `entries` has the full entries that belong to `input`.
+    ///
+    /// The term and the vote are written and synced immediately, together with all earlier writes.
+    /// A real server sends nothing until that sync completes, so no other server could notice the
+    /// difference.
     fn input(&mut self, input: Input<'_>, entries: &[Entry], setup: &Setup) {
         let mut applied = self.server.node.commit_index();
         let mut effects = Vec::new();
         self.server.node.step(now(), input, &mut no_randomness, &mut effects);
 
-        // The `Input::Persisted` for the core, if an immediate sync completes pending log writes.
+        // Saving the vote or the end of recovery syncs the disk, which also completes any pending
+        // log writes. `persisted` then holds the input that tells the core about those writes.
         let mut persisted = None;
         for effect in effects.into_iter().filter(setup.effect_filter) {
             match effect {
@@ -386,8 +403,7 @@ impl Step {
             }
         }
 
-        // If saving the vote or the recovery also completed earlier writes, report that to the
-        // core.
+        // Tell the core about the log writes that have become durable along the way.
         if let Some(input) = persisted {
             self.input(input, &[], setup);
         }

@@ -37,11 +37,16 @@ pub(crate) struct State {
     pub(crate) network: BitSet,
 }
 
-/// A state without its network and its crash count. The search compares states with equal rows, and
-/// skips a state if another has at least its messages and no more crashes.
+/// A state without its network and its crash count, as a list of numbers:
 ///
-/// A row lists the servers (at most
-/// [`MOST_SERVERS`](Bounds::MOST_SERVERS)), the monitor, and the result of [`rest`](Spent::rest).
+/// - one for each server, of which there are at most [`MOST_SERVERS`](Bounds::MOST_SERVERS);
+/// - one for the monitor;
+/// - one that says how many commands were proposed, and whether a membership change was requested
+///   (see [`rest`](Spent::rest)).
+///
+/// The network and the crash count are kept apart because the search does not compare them for
+/// equality. If states A and B have the same row, A has all of B's messages, and A has used no more
+/// crashes, then A can do everything that B can, and the search skips B.
 pub(crate) type Row = SmallVec<[u32; 8]>;
 
 /// Counts the bounded events that have happened on the path to a state.
@@ -63,6 +68,7 @@ impl Spent {
     /// Returns the counts after this action.
     fn after(self, action: Action) -> Self {
         match action {
+            // Commands are numbered from 1, so the latest number is also their count.
             Action::Propose(entries) => Self { entries, ..self },
             Action::Change => Self { changed: true, ..self },
             Action::Restart => Self { crashes: self.crashes + 1, ..self },
@@ -83,10 +89,11 @@ pub(crate) struct World {
     /// The number of transitions that changed something, for each label in `cache.labels`. A label
     /// names a role and an event, such as `leader: heartbeat`.
     coverage: Vec<u64>,
-    /// The work list of `saturate`: events that may send messages without changing any server.
+    /// The actions that may cause implied sends, each with the place of its server. The method
+    /// `saturate` works through this list at the end of every transition.
     pending: Vec<(usize, Action)>,
-    /// The messages that were sent after the last transition without changing any server. Each is
-    /// the message, the state of its sender, and the action that caused it.
+    /// The implied sends that followed the last transition, which a counterexample has to show.
+    /// Each is the message, the state of its sender, and the action that caused it.
     pub(crate) implied_sends: Vec<(u32, u32, Action)>,
 }
 
@@ -142,6 +149,8 @@ impl World {
             if state.spent.crashes < self.bounds.crashes {
                 add(Action::Restart);
             }
+            // Any message in the network that is addressed to this server may arrive. Leave out
+            // those that the server is known to ignore in its current state.
             let addressed = &self.cache.addressed[place];
             for packet in state.network.intersection_without(addressed, &summary.ignored) {
                 add(Action::Deliver(packet));
@@ -181,7 +190,8 @@ impl World {
             {
                 self.cache.summaries[server as usize].ignored.insert(packet);
             }
-            // If the event sends messages, `saturate` has already added them as implied sends.
+            // Any messages that the event sends are implied sends, so they are in the network
+            // already.
             return Ok(None);
         }
 
@@ -197,8 +207,9 @@ impl World {
 
         self.drop_obsolete_messages(&mut after, place, server);
 
-        // In its new state, the server may respond to its timer or to earlier messages without
-        // changing. Send those responses now, together with the messages of this event.
+        // Send the messages of this event, and make the implied sends that are now possible. Those
+        // have two sources: this server in its new state, responding to its timer or to earlier
+        // messages, and the receivers of the new messages.
         self.queue_pending_events(&after, place);
         self.send(&mut after, outcome_number, None);
         self.saturate(&mut after);
@@ -206,7 +217,8 @@ impl World {
     }
 
     /// Drops the messages that are obsolete because the server at `place` has entered a new term or
-    /// has finished recovering. `previous` is the server's state before the transition.
+    /// has finished recovering. (A server that joins with an empty disk is *recovering* until it
+    /// may vote.) `previous` is the server's state before the transition.
     fn drop_obsolete_messages(&mut self, state: &mut State, place: usize, previous: u32) {
         let current = state.servers[place];
 
@@ -259,6 +271,8 @@ impl World {
         for index in 0..self.cache.outcomes[outcome as usize].sent.len() {
             let packet = self.cache.outcomes[outcome as usize].sent[index];
             let sent = &self.cache.packets[packet];
+            // A `TimeoutNow` makes its receiver start the next term, so do not send one in the last
+            // term within the bounds.
             let exceeds_terms = sent.begins_a_term() && sent.message.term().0 >= self.bounds.terms;
             if exceeds_terms || state.network.contains(packet) || self.is_dead(state, packet) {
                 continue;
@@ -290,6 +304,7 @@ impl World {
                 }
                 continue;
             }
+            // A failed assertion is not reported here, but when `apply` tries the same action.
             if outcome.failed.is_some() || outcome.sent.is_empty() {
                 continue;
             }
@@ -347,9 +362,12 @@ impl World {
         let cache = &self.cache;
         let class = |place: usize| cache.summaries[state.servers[place] as usize].class;
 
-        // Find the permutations that give the smallest row. A server's `class` identifies its state
-        // regardless of IDs. To save time, try only the permutations that sort equivalent servers
-        // by ascending class.
+        // Find the permutations that give the smallest row. A permutation moves the server at the
+        // place `origins[n]` to the place `n`.
+        //
+        // To save time, try only the permutations that sort equivalent servers by `class`, a number
+        // that identifies a server's state regardless of IDs. `neighbours` pairs each place with
+        // the next place of an equivalent server, so the servers are sorted if every pair ascends.
         let mut least: Option<Row> = None;
         let mut permutations = Vec::new();
         for (permutation, origins) in cache.symmetry.origins.iter().enumerate() {

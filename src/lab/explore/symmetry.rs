@@ -92,7 +92,8 @@ impl SymmetryGroup {
     }
 }
 
-/// For each value in an interner, the numbers of its images under all permutations.
+/// The explorer identifies each value, such as a server state or a message, by a number. For each
+/// value, this table has the numbers of its images under all permutations.
 pub(crate) struct Images {
     /// The number of permutations.
     permutations: usize,
@@ -110,8 +111,11 @@ impl Images {
         &self.numbers[number as usize * self.permutations..][..self.permutations]
     }
 
-    /// Records the images of a value, one for each permutation; the first is the value itself. The
-    /// images of each image follow by composing the permutations, and are recorded too.
+    /// Records the images of a value, one for each permutation; the first is the value itself.
+    ///
+    /// Each image is a value too, and needs its own row in the table. Permuting an image gives
+    /// another image of the original value, so all these rows contain the numbers in `images`, in
+    /// different orders.
     pub(crate) fn add(&mut self, images: &[u32], symmetry: &SymmetryGroup) {
         // Grow the table until it has a row for every image.
         let highest = images.iter().max().copied().unwrap_or_default() as usize;

@@ -3,9 +3,14 @@
 //! possible from A, in which case B need not be explored. Each state records its parent, which
 //! gives the path to a violation.
 //!
-//! A state is stored as its *row* (the servers, the monitor, and the commands and membership change
-//! used), its network, and its crash count. Only states with the same row can subsume each other,
-//! so those are chained into a linked list.
+//! A state is stored in three parts:
+//!
+//! - Its *network* is the set of messages in flight.
+//! - Its crash count says how many of the allowed crashes have happened.
+//! - Its *row* is everything else: the servers, the invariant monitor, the number of proposed
+//!   commands, and whether a membership change was requested.
+//!
+//! Only states with the same row can subsume each other, so those are chained into a linked list.
 
 use super::bit_set::BitSet;
 use super::interner::Interner;
@@ -59,12 +64,15 @@ impl VisitedStates {
         self.rows.len()
     }
 
-    /// Adds a state in its canonical form, reached from `parent`, and returns its number.
+    /// Adds a state that was reached from `parent`, and returns its number. The state must be in
+    /// canonical form, in which states that differ only in server IDs are equal.
     ///
     /// Returns `None` if a known state subsumes the new one: the known state has the same row, has
     /// used no more crashes, and has at least the same messages in flight. Conversely, known states
-    /// that the new one subsumes are marked as superseded. If `keep_shortest_paths` is set, a state
-    /// with a shorter path is never marked, so that shortest paths are preserved.
+    /// that the new one subsumes are marked as superseded, so that the search skips them.
+    ///
+    /// With `keep_shortest_paths`, a known state is not marked if its path is shorter than the new
+    /// state's, because it may lead to a shorter counterexample.
     pub(crate) fn add(
         &mut self,
         (row, network, crashes): (Row, BitSet, u8),
@@ -118,7 +126,8 @@ impl VisitedStates {
             return None;
         }
         let (row, network, crashes) = self.canonical(number);
-        // A row ends with the monitor and the packed `Spent`.
+        // A row has a number for each server, and then two more. The first is the monitor. The
+        // second packs the command count and whether a membership change was requested.
         let (servers, rest) = row.split_at(row.len() - 2);
         Some(State {
             servers: servers.to_vec(),

@@ -2,6 +2,10 @@
 //! commands such as `hint` and `check`, and refuses the student's commands (*moves*) that the
 //! lesson does not allow.
 //!
+//! A lesson begins with its *set-up*, the scenario lines that create the starting situation. The
+//! student then either predicts what will happen (`Kind::Predict`), or makes moves to reach a goal
+//! (`Kind::Make`, or `Kind::Break` if the servers have a deliberate bug).
+//!
 //! `save` writes the file that the student *hands in* for grading. In a prediction lesson, the
 //! first prediction is graded. In any other lesson, the last run that has passed a `check` is
 //! graded. If the student goes on after that `check`, the later run is appended to the file as
@@ -27,7 +31,7 @@ const LATER: &str = "#> ";
 #[derive(Debug)]
 pub struct Attempt {
     lesson: Lesson,
-    /// The lesson's set-up, which forms the first steps of the timeline.
+    /// The lesson's set-up, which forms the first steps of every run.
     setup: Scenario,
     hints_shown: usize,
     /// The student's first prediction, as an index into the lesson's `choices`.
@@ -66,6 +70,8 @@ impl Attempt {
         let later: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix(LATER)).collect();
         let latest_run = if later.is_empty() { text } else { &later.join("\n") };
 
+        // A prediction lesson has no moves to check: use the saved run as it is, or only the set-up
+        // if the text has no run. Otherwise, `run_of` joins the set-up and the student's moves.
         let run = match lesson.kind {
             Kind::Predict => match Scenario::parse(latest_run.as_bytes()) {
                 Ok(saved) if !saved.steps.is_empty() => saved,
@@ -99,6 +105,8 @@ impl Attempt {
         if prediction.is_none() && !text.contains(CHECKED.trim_end()) {
             return;
         }
+        // The text has no verdict, so grade it again. A saved solution counts only if it passes,
+        // and does not replace a solution that this attempt already has.
         match (self.lesson.grade(text), self.lesson.run_of(text)) {
             (Ok(verdict), _) if prediction.is_some() => {
                 self.prediction = prediction;
@@ -291,10 +299,12 @@ impl Attempt {
     fn check(&mut self, debugger: &mut Debugger) -> Result<String, Failure> {
         let verdict = self.judge(debugger)?;
         if verdict.passed && self.lesson.kind != Kind::Predict && self.before_fix.is_none() {
-            // An `expect` line of the goal may have waited, for example for an election. Move the
-            // debugger to the time at which the goal held, so that the student sees that state. If
-            // only the run up to a `rewind` was graded, set a horizon, which keeps the later moves
-            // from running on the way.
+            // Show the student the state in which the goal held. That may be later than now,
+            // because an `expect` line of the goal can wait, for example for an election.
+            //
+            // After a `rewind`, the solution may be only the run so far (`script`), while later
+            // moves still lie ahead (`has_steps`). Those moves were not graded, and must not run.
+            // A *horizon* makes the debugger hold them back until the time of the verdict.
             if debugger.has_steps() && self.solution == Some(debugger.script()?) {
                 let (steps_begun, _) = debugger.progress();
                 debugger.set_horizon(verdict.at, steps_begun).map_err(other)?;
@@ -312,6 +322,8 @@ impl Attempt {
         // The first prediction or an earlier solution determines the grade, whatever this verdict
         // says.
         let graded = self.graded.as_ref().unwrap_or(&verdict);
+        // The cases are: (the first prediction, whether the grade is a pass, whether this verdict
+        // is a pass).
         let meaning = match (self.prediction(), graded.passed, verdict.passed) {
             (Some(_), true, true) => format!("Solved.\n{moral}"),
             (Some(first), true, false) => {
@@ -384,7 +396,8 @@ impl Attempt {
         let fixed = Scenario::parse(fixed.as_bytes()).map_err(other)?;
 
         debugger.restart(timeline(&fixed)).map_err(other)?;
-        // Ignore failures: a move may refer to a message that the correct code does not send.
+        // Run all steps without showing their output. Ignore failures: a move may refer to a
+        // message that the correct code does not send.
         debugger.finish_unseen(fixed.steps.len());
         self.before_fix = Some(current_run);
 

@@ -42,7 +42,9 @@ impl Lesson {
             lesson.add(heading, &body).map_err(|why| format!("line {number}: {why}"))?;
         }
 
-        // The file does not state the lesson's kind. It follows from the choices and the bug.
+        // The file does not state the lesson's kind. A lesson with `== choice` parts asks for a
+        // prediction. In any other lesson, the student has to reach a goal; the kind is `Break` if
+        // the set-up switches on a deliberate Raft bug with a line `bug NAME`.
         let bug = lesson.setup.iter().find_map(|line| line.strip_prefix("bug "));
         lesson.bug = bug.map(str::to_owned);
         lesson.kind = match (&lesson.choices[..], &lesson.bug) {
@@ -76,6 +78,7 @@ impl Lesson {
             match part.as_str() {
                 "solution" | "hint" | "moral" => {}
                 _ if line.trim_start().starts_with('#') => {}
+                // These parts are prose, in which a `#` within a line does not begin a comment.
                 "title" | "section" | "text" => exam.extend([line, "\n"]),
                 _ => exam.extend([without_comment(line), "\n"]),
             }
@@ -113,6 +116,8 @@ impl Lesson {
             "choice" if self.choices.len() == 26 => {
                 return Err("a lesson can have at most 26 choices".to_owned());
             }
+            // The heading has the answer that the student can choose. The body has its *outcome*:
+            // the `expect` lines that hold if that answer is right.
             "choice" => {
                 self.choices.push(rest.trim().to_owned());
                 self.outcomes.push(commands(body));

@@ -3,6 +3,10 @@
 //!
 //! The settings, the set-up and the goal always come from the lesson. Only the moves come from the
 //! student's file, and only those that the lesson allows.
+//!
+//! In a prediction lesson, the student hands in a choice instead of moves. Grading runs the
+//! lesson's own `then` lines, whose result the student had to predict. The goal is the choice's
+//! *outcome*: the `expect` lines that hold if that choice is right.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -29,7 +33,7 @@ pub struct Verdict {
     /// Each `expect` line of the goal, paired with `None` if the line holds, or else with a
     /// description of what was found instead.
     pub goals: Vec<(String, Option<String>)>,
-    /// How many orders the student gave.
+    /// How many of the student's moves were orders, which act on the cluster, such as `crash 2`.
     pub orders: usize,
     /// If the work passed, the time at which the whole goal held. Otherwise, the time at which the
     /// student's moves ended.
@@ -50,7 +54,8 @@ impl Lesson {
             Kind::Predict => self.judge_prediction(prediction),
             Kind::Make | Kind::Break => self.run_and_judge(&lines, &self.goal, orders),
         }?;
-        // A line that was rejected matters only if the other lines do not solve the lesson.
+        // `mistake` describes the first line that was left out because it is invalid or not
+        // allowed. It matters only if the other lines do not solve the lesson.
         match mistake {
             Some(mistake) if !verdict.passed => Err(mistake),
             _ => Ok(verdict),
@@ -94,6 +99,8 @@ impl Lesson {
     /// # Errors
     /// If the set-up fails.
     pub fn try_setup(&self) -> Result<Time, String> {
+        // `finish` returns a time even if a step fails. So first check the set-up, by grading a run
+        // without moves and without a goal.
         self.run_and_judge(&[], &[], 0)?;
         timeline(&scenario(&[&self.setup])?).finish().map_err(|error| error.to_string())
     }
@@ -138,12 +145,15 @@ impl Lesson {
         let first_goal = run.steps.len() - goal.len();
         let timeline = timeline(&run);
         let mut replayer = timeline.replayer(None).map_err(|error| error.to_string())?;
+        // Leave out the step `wait jobs` that a timeline may append, because the goal comes last.
         let steps = &timeline.steps()[..run.steps.len()];
 
         // Run the set-up, the moves and the goal, and record each line of the goal that fails.
         let until = Until { time: Time::default() + MAX_DURATION, finished: true, seen: None };
         let mut goals: Vec<_> = goal.iter().map(|line| (line.clone(), None)).collect();
         loop {
+            // `follow` returns after each failed step, and the next call continues from there. The
+            // empty set means that no step is skipped.
             match replayer.follow(steps, &BTreeSet::new(), until) {
                 // The steps before the moves are the set-up.
                 StopReason::Failed { step, failure } if step < first_goal - moves.len() => {
@@ -158,6 +168,7 @@ impl Lesson {
                     });
                 }
                 StopReason::Finished => break,
+                // The time limit was reached. (`Seen` cannot occur, because `until.seen` is unset.)
                 StopReason::Reached | StopReason::Seen => {
                     return Err(format!(
                         "the solution runs longer than {} min of simulated time: shorten its \

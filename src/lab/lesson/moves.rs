@@ -39,6 +39,8 @@ impl Move {
             | Statement::WhyFailed
             | Statement::TimeTravel(_)
             | Statement::Quit => Self::Look,
+            // `submit` runs a scenario file, `save` and `history` write a file, and `load` reads
+            // one.
             Statement::Submit(_)
             | Statement::Save(_)
             | Statement::History(_)
@@ -63,6 +65,7 @@ impl Move {
     fn of_expectation(expectation: &Expectation) -> Self {
         match expectation {
             Expectation::Not(other) => Self::of_expectation(other),
+            // These expectations execute an order or a call, so they count as that order or call.
             Expectation::RefusedOrder { order, .. } => Self::of(order),
             Expectation::Refused { call, .. }
             | Expectation::Unknown(call)

@@ -57,7 +57,8 @@ impl Lesson {
         let mut lines = BTreeMap::new();
         let mut mistakes = BTreeMap::new();
 
-        // First take out the lines that only a prompt understands.
+        // First take out the lines that only a prompt understands. Those that must be replayed go
+        // to `lines`, and `rest` keeps the lines for the second pass.
         let mut rest = commands(text);
         let is_transcript = text.lines().any(|line| after_prompt(line).is_some());
         let prediction =
@@ -77,6 +78,7 @@ impl Lesson {
         let setup_steps = self.setup_steps_in(&given)?.max(missing_lets.len());
         for (step, statement) in given.statements().into_iter().skip(setup_steps) {
             let student_move = Move::of(&statement);
+            // The line number in the student's text, which lacks the prepended `let`s.
             let number = step.number - missing_lets.len();
             match (statement, self.permit(&student_move)) {
                 // Nothing after a `quit` counts, including the lines from the first pass.
@@ -84,6 +86,8 @@ impl Lesson {
                     lines.retain(|other, _| *other < number);
                     break;
                 }
+                // `save` writes `as-typed` to reproduce the timing of the prompt. It is not a move,
+                // and grading adds its own.
                 (Statement::AsTyped, _) => {}
                 // A `save` after some moves was meant to write the file to hand in. Grading must
                 // not write files, so treat it as a `check`, which grades the run at the same
@@ -184,8 +188,8 @@ impl Lesson {
         })
     }
 
-    /// Fails if the text is for another lesson. A handwritten heading such as `# lesson 4`, which
-    /// names no lesson of the course, is ignored.
+    /// Fails if the text's heading names another lesson. The heading is trusted if `save` wrote it,
+    /// or if it names a built-in lesson. A handwritten heading such as `# lesson 4` is ignored.
     fn check_name(&self, text: &str) -> Result<(), String> {
         let was_saved = text.lines().any(|line| line.starts_with("# title: "));
         let Some(name) = Self::named_in(text) else { return Ok(()) };
@@ -200,6 +204,8 @@ impl Lesson {
     /// 0 otherwise. Fails if the scenario has a setting that the lesson does not have.
     fn setup_steps_in(&self, given: &Scenario) -> Result<usize, String> {
         let setup = scenario(&[&self.setup])?;
+        // A saved file always states the number of servers and the seed, so accept these two even
+        // if the set-up leaves them at their defaults.
         let mut lesson_settings = setup.settings();
         let sandbox = setup.sandbox();
         lesson_settings.extend([Setting::Servers(sandbox.servers), Setting::Seed(sandbox.seed)]);

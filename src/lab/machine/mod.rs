@@ -44,6 +44,7 @@ pub(crate) struct MachineCall {
     pub(crate) client: u64,
     /// The line of the scenario that made the call.
     pub(crate) text: String,
+    /// The encoded command or query.
     pub(crate) request: Bytes,
     /// The consistency of a query; a command has none.
     pub(crate) read: Option<Consistency>,
@@ -175,6 +176,9 @@ impl CommittedLog {
 
     /// Returns the index of the last entry up to `index` that is not a tick. A *tick* is an entry
     /// without a command, which a leader appends only to trigger an alarm of the state machine.
+    ///
+    /// A check that followers have caught up uses this index. If the state machine keeps setting
+    /// alarms, the log keeps growing, and followers would never reach its end.
     pub(crate) fn before_alarms(&self, index: Index) -> Index {
         let is_tick = |entry: &&Option<Bytes>| {
             entry.as_ref().is_some_and(|payload| Message::parse(payload) == Some(Message::Tick))
@@ -185,7 +189,7 @@ impl CommittedLog {
     }
 
     /// Checks these calls, which must be sorted by when they began, and the states of the servers.
-    /// Returns a summary of what was checked.
+    /// `machine` builds new copies of the state machine. Returns a summary of what was checked.
     ///
     /// # Errors
     /// A description of the first violation, with the state machine's commands and replies.

@@ -21,8 +21,11 @@ struct AnsweredCall<'a> {
 }
 
 /// A call and its *predecessor*. Of the calls that ended before this call began, the predecessor is
-/// the one that saw the most executions. Linearizability requires that the call is ordered after
-/// all of those executions.
+/// the one that saw the most executions.
+///
+/// Linearizability requires that the call is ordered after everything that its predecessor saw. For
+/// example, if the predecessor saw 5 executions, a query must see at least 5, and a command must be
+/// the 6th execution or a later one.
 type CallAndPredecessor<'a> = (&'a MachineCall, Option<AnsweredCall<'a>>);
 
 /// Checks the order of `calls`, which must be sorted by when they began. The replay has already
@@ -107,8 +110,12 @@ fn check_commands(
     calls: &[CallAndPredecessor<'_>],
     executions: &[Execution<'_>],
 ) -> Result<(), String> {
-    // Queue the calls by command and, if they were answered, by index. Equal commands are
-    // interchangeable, so the earliest call is the best match for each execution.
+    // Collect the calls that an execution can belong to, which excludes queries. The key is the
+    // command and the log index in the call's answer, or `None` if the outcome is unknown.
+    //
+    // Several calls may have the same key. An execution then takes the one that began first,
+    // because that call's predecessor saw the fewest executions: if it began too late to be this
+    // execution, so did all the others.
     let mut unused = BTreeMap::<(&[u8], Option<Index>), VecDeque<CallAndPredecessor<'_>>>::new();
     for pair @ (call, _) in calls.iter().filter(|(call, _)| call.read.is_none()) {
         let index = match call.outcome {
@@ -119,7 +126,8 @@ fn check_commands(
         unused.entry((&call.request, index)).or_default().push_back(*pair);
     }
 
-    // Match the executions in log order. No request may be executed twice.
+    // Match the executions in log order. A request, identified by its session and serial number,
+    // may have several commands, but all of them must be executed in the same entry.
     let mut first_index_of_request = BTreeMap::new();
     for (position, execution) in executions.iter().enumerate() {
         let Execution { index, command, request, .. } = *execution;
@@ -135,6 +143,7 @@ fn check_commands(
         // Prefer a call that was answered with this index to one whose outcome is unknown.
         let mut take = |index| unused.get_mut(&(command, index))?.pop_front();
         match take(Some(index)).or_else(|| take(None)) {
+            // The predecessor saw this execution, although it ended before the call began.
             Some((call, Some(predecessor))) if position < predecessor.executions_seen => {
                 return Err(format!(
                     "{} is applied at entry {index}, which {} had seen before it began",

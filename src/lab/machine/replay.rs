@@ -71,6 +71,7 @@ pub(super) fn replay<'a>(
         at_this_index.iter().try_for_each(|observation| reference.compare(observation))
     };
     let replayed = catch_unwind(AssertUnwindSafe(|| {
+        // Begin with the observations of the initial state, at index 0.
         compare(&reference)?;
         committed_log.entries().try_for_each(|(index, entry)| {
             reference.apply(index, entry);
@@ -120,6 +121,9 @@ impl<'a> Reference<'a> {
         let Some(entry) = entry else { return self.machine.skip(index) };
         self.apply_to_earlier(index, entry);
         let outcome = self.machine.apply(index, entry);
+
+        // `last_executed` is `None` unless the entry was a new request. So a retry, which is only
+        // answered from its session, does not count as an execution.
         if let Some(request) = self.machine.last_executed()
             && let Some(Message::Request { commands, .. }) = Message::parse(entry)
         {
@@ -137,6 +141,8 @@ impl<'a> Reference<'a> {
     fn apply_to_earlier(&mut self, index: Index, entry: &Bytes) {
         let Some(old_machine) = self.earlier.as_mut() else { return };
         let Some(old_blueprint) = self.blueprint.earlier() else { return };
+        // Two entries set the version: `Raise`, and the `Open` of the cluster's first session,
+        // which says at which version the cluster begins.
         match Message::parse(entry) {
             Some(Message::Raise(version) | Message::Open { bootstraps_at: Some(version), .. })
                 if version > old_blueprint.version() =>
@@ -151,8 +157,8 @@ impl<'a> Reference<'a> {
     /// reference's. There are two such cases:
     ///
     /// - The old version of the state machine gives the answer that the client got.
-    /// - The old version does not know the query. Such a query may read data that is not stored
-    ///   yet.
+    /// - The old version does not know the query, and so gives no answer. Any answer is then
+    ///   accepted, because such a query may read data that is not stored yet.
     fn is_allowed_by_upgrade(&self, query: &Bytes, got: &[u8]) -> bool {
         let Some(old_machine) = &self.earlier else { return false };
         let outcome = old_machine.query(query);

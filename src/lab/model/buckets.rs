@@ -104,6 +104,7 @@ impl State {
 
         match query {
             Query::Browse(selection) => may_list(&selection.prefix),
+            // A leading `/` marks `file` as an exact name, and not possibly a UUID.
             Query::Get { file, .. } => file.strip_prefix('/').is_some_and(may_read),
             Query::Layout { uuid } => {
                 self.with_uuid(*uuid).is_some_and(|file| may_read(file.name.as_str()))
@@ -164,6 +165,9 @@ pub(super) fn split(name: &str) -> (&str, &str) {
 
 /// Returns whether at least `days` whole calendar days lie between `since` and `now`. Returns
 /// `false` if `days` or `since` is missing.
+///
+/// The day of `since` does not count. For example, if `since` is Monday noon, one day has passed
+/// from the start of Wednesday (UTC).
 fn have_passed(days: Option<u32>, since: Option<Timestamp>, now: Timestamp) -> bool {
     let (Some(days), Some(since)) = (days, since) else { return false };
     now.seconds() / DAY - since.seconds() / DAY > i64::from(days)

@@ -65,6 +65,7 @@ impl State {
                 Ok(Seen::Plain(Answer::Discarded { upload: *upload, bytes: content.len() as u64 }))
             }
             Command::Create { uuid, name, size, upload, replace } => {
+                // Here and below, `freed` is the size of the file that the command replaces, or 0.
                 let freed =
                     self.check_new(entry, check_no_trailing_slash(name)?, *size, *replace)?;
                 self.check_quota(name, *size, freed)?;
@@ -95,6 +96,7 @@ impl State {
             }
             Command::CopyObject { file, uuid, name, attributes, tags, is_public } => {
                 // This is a `Copy` whose attributes and tags default to those of the source.
+                // The modification time is not inherited, so that `Copy` uses the entry's time.
                 let mut original = self.file(file)?.attributes.clone();
                 original.modified = None;
                 let tags = tags.clone().unwrap_or_else(|| original.tags());
@@ -136,6 +138,7 @@ impl State {
             Command::Rename { file, name } => {
                 // A missing file is reported before an invalid name.
                 self.file(file)?;
+                // Unlike `Move`, `Rename` never replaces an existing file.
                 self.rename(file, check_no_trailing_slash(name)?, false)
             }
             Command::Move { file, name, replace } => self.rename(file, name, *replace),
@@ -218,8 +221,8 @@ impl State {
         }
     }
 
-    /// Adds a chunk to a staged upload. Chunks arrive in order, because the simulated clients send
-    /// each chunk only after the previous one has arrived.
+    /// Appends a chunk to a staged upload. Chunks arrive in order, because the simulated clients
+    /// send each chunk only after the previous one has arrived.
     fn stage(&mut self, entry: Entry<'_>, upload: Uuid, offset: u64) -> Verdict {
         let received = offset + entry.data.len() as u64;
         self.check_size(received)?;
@@ -311,7 +314,8 @@ impl State {
     /// Changes some attributes of a file. The file keeps its modification time and its ETag.
     fn amend(&mut self, file: &str, change: impl FnOnce(&mut Attributes)) -> Verdict {
         let mut file = self.file(file)?.clone();
-        // Store the current ETag, because the default ETag depends on the revision.
+        // A file without a stored ETag has a default that depends on its revision, which is about
+        // to change. Store the current ETag to keep it.
         file.attributes.etag = Some(file.etag());
         change(&mut file.attributes);
         Ok(written(&self.revise(file, ChangeKind::AttributesSet), None))
@@ -420,7 +424,8 @@ impl State {
     }
 }
 
-/// Returns the feature level that a command needs.
+/// Returns the feature level that a command needs. The levels are, in ascending order, `FIRST`,
+/// `ATTRIBUTES` and `BUCKET_SETTINGS`. The last of these also introduced `Test::Version`.
 pub(super) fn level_of(command: &Command) -> FeatureLevel {
     let is_version = |test: &Test| matches!(test, Test::Version(..));
     let has_version = |condition: &Condition| match condition {

@@ -2,12 +2,14 @@
 //! clock faults that a simulation injects, in order to check that one wrong clock cannot make files
 //! expire early. There are two checks:
 //!
-//! - An expiry rule must not delete anything before the clocks of a majority have reached its date.
-//!   For this, the model computes an upper bound on each server's clock. The bound is conservative:
-//!   it ignores backward jumps, assumes that all clocks run at the fastest rate seen, and accepts a
-//!   majority of any past set of voters.
-//! - A file that can expire must not get its timestamp from the only clock that is behind, because
-//!   the file would then seem older than it is.
+//! - A clock that is ahead must not trigger expiry. An entry that expires files states the date on
+//!   which it relies, and the clocks of a majority must have reached that date.
+//! - A clock that is behind must not make a file seem older than it is. If only one clock is
+//!   behind, a file that can expire must not get its timestamp from that clock.
+//!
+//! The model does not read the servers' clocks. For the first check, it computes the latest date
+//! that each clock could show. To avoid false alarms, it ignores backward jumps, assumes that all
+//! clocks run at the fastest rate seen, and accepts a majority of any past set of voters.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -82,9 +84,11 @@ impl Clocks {
                 }
             }
             EventKind::Configured { configuration, .. } => {
+                // `incoming` returns the voters; in a joint configuration, only the new ones.
                 self.voters.insert(configuration.incoming().to_vec());
             }
             EventKind::Salvaged { server, .. } => {
+                // Salvaging creates a new cluster whose only voter is this server.
                 self.voters.insert(vec![*server]);
             }
             _ => {}
@@ -103,7 +107,9 @@ impl Clocks {
             .iter()
             .filter(|(_, by)| by.as_secs().cast_signed() > HOUR / 3)
             .collect();
+        // The key `None` may stand for several servers, so it does not count as one.
         let is_one_server_behind = matches!(behind[..], [(Some(_), _)]);
+        // Only a clock that is behind can show a date more than an hour before the run began.
         let is_far_too_early = date.seconds() < FIRST_DATE - HOUR;
         // With three or more voters that never changed, the other clocks are a majority.
         let has_fixed_majority =

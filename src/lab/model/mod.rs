@@ -15,11 +15,19 @@
 //! a violation. The one exception is the refusal of a query about the past, which cannot be
 //! predicted because each server prunes its history independently.
 //!
-//! The store saves each answer in the client's session, and under the request's idempotency key if
-//! it has one, so that a retry gets the same answer. It does not save the refusal of a command that
-//! needs a higher feature level, so a delayed copy of that command could still be executed after
-//! the level is raised. To prevent that, the client may send a *stand-in*: a placeholder command
-//! that saves the refusal in the session and under the idempotency key.
+//! A retry must get the same answer as the first attempt. The store therefore saves each answer in
+//! the client's session, under the request's *serial number*. A request may also have an
+//! *idempotency key*, which identifies it independently of any session. The answer is then saved
+//! under that key, too. The model imitates both.
+//!
+//! One refusal needs special handling: that of a command which needs a higher feature level.
+//!
+//! 1. The store refuses the command, but does not save this refusal.
+//! 2. A delayed copy of the command could thus be executed after the level is raised, although the
+//!    caller has been told that it was refused.
+//! 3. To prevent that, the client may send a *stand-in*: a command that changes nothing, and has
+//!    the same serial number and key. The store saves the refusal as the stand-in's answer, so any
+//!    later copy of the original command gets that refusal, too.
 
 mod buckets;
 mod changes;
@@ -108,11 +116,12 @@ struct Session {
 /// The idempotency keys of one client.
 #[derive(Default)]
 struct Keys {
-    /// The highest serial number that the client has used.
+    /// The highest serial number that the client has used in a key. The store remembers only the
+    /// `KEY_WINDOW` numbers up to this one.
     highest: u64,
-    /// Each request's fingerprint and answer, by serial number. The store forgets old keys, but the
-    /// model keeps them all: a client may look a key up just before the store forgets it, and
-    /// report the answer afterwards.
+    /// The fingerprint (a hash of the request) and the answer for each key, by its serial number.
+    /// The store forgets old keys, but the model keeps them all: a client may look a key up just
+    /// before the store forgets it, and report the answer afterwards.
     answers: BTreeMap<u64, (u64, Verdict)>,
 }
 
@@ -198,8 +207,9 @@ impl Model {
         // that the call was not done, the log must not have applied it.
         let Some(received) = Seen::of_result(result) else {
             if let Err(ClientError::NotDone(reason)) = result {
-                // The log may, however, have refused the call for its feature level. A client does
-                // not report that refusal until its stand-in is answered.
+                // The claim is true in two cases. Either the call is still open, so the log has not
+                // applied it. Or the log has only refused it for its feature level: a client
+                // reports "not done" instead of that refusal if its stand-in got no answer.
                 let refused = (call.clone(), Err(NEEDS_LEVEL.to_owned()));
                 match session.open.iter().position(|open| open == call) {
                     Some(position) => drop(session.open.remove(position)),
@@ -249,7 +259,9 @@ impl Model {
         }
         self.applied = index;
 
-        // Predict the answer to a modelled client's request, or to an expiry.
+        // The model predicts the answers to three kinds of entry: a request of a modelled client,
+        // the expiry of abandoned multipart uploads (`expiry_of`), and the expiry of files and
+        // uploads by the rules of their buckets (`expiry_by_rules_of`).
         let logged = request_of(payload);
         self.check_time(logged.as_ref().and_then(|logged| logged.time), store.level());
         let modelled_request =
@@ -282,7 +294,8 @@ impl Model {
         }
     }
 
-    /// After a command of an unmodelled client, adopts the store's usage and limits.
+    /// Handles an entry that the model does not predict, such as a command of another client.
+    /// Copies the store's limits, and attributes any usage beyond the model's own to `others`.
     fn follow_others(&mut self, store: &FileStore) {
         let state = self.state(0);
         let usage = store.usage();
@@ -307,7 +320,7 @@ impl Model {
             return Err(NEEDS_LEVEL.to_owned());
         }
 
-        // Deduplicate retries.
+        // Drop the answers that the client has acknowledged, and answer a retry from the rest.
         session.acknowledged = session.acknowledged.max(acknowledged);
         session.answers = session.answers.split_off(&session.acknowledged);
         require(serial >= session.acknowledged, "AlreadyAcknowledged")?;
@@ -315,8 +328,8 @@ impl Model {
             return answer.clone();
         }
 
-        // A stand-in, the placeholder that only records a refusal, is encoded as an append to a
-        // name that begins with `//`.
+        // A stand-in is encoded as an append to a file that cannot exist, whose name begins with
+        // `//`.
         if matches!(&call.command, Command::Append { file } if file.starts_with("//")) {
             return self.stand_in(id, serial, key);
         }
@@ -376,7 +389,7 @@ impl Model {
         }
 
         // A refusal for a missing upload is not remembered, so that the client can stage the upload
-        // again and retry with the same key.
+        // again and retry with the same key. In a batch, the name of the refusal has a prefix.
         let lacks_upload = answer.as_ref().is_err_and(|refusal| {
             refusal.ends_with("NoSuchUpload") || refusal.ends_with("UploadIncomplete")
         });
@@ -413,6 +426,8 @@ impl Model {
     /// early.
     fn check_time(&mut self, time: Option<Timestamp>, level: FeatureLevel) {
         let Some(clocks) = &mut self.clocks else { return };
+        // Below this level, servers do not tell each other their dates, so a leader cannot notice
+        // that its clock is wrong. Once the cluster has been at such a level, this check is off.
         clocks.were_untold |= level < FeatureLevel::BUCKET_SETTINGS;
 
         let is_from_slow_clock = time.is_some_and(|time| clocks.is_outvoted(time));

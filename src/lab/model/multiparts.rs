@@ -32,6 +32,8 @@ impl State {
                 Ok(Seen::Plain(Answer::Begun(upload.clone())))
             }
             Command::PutPart { upload, label, size, staged, .. } => {
+                // `freed` is the size of the part that this one replaces. The content comes with
+                // the entry, unless the client has sent it ahead in chunks, as the upload `staged`.
                 let freed = self.check_part(upload, label, *size)?;
                 let content = self.content(entry, *staged, *size, freed)?;
                 self.add_part(entry, upload, label, content)
@@ -72,7 +74,9 @@ impl State {
     /// that resulted.
     pub(super) fn completed(&self, command: &Command) -> Option<&File> {
         let Command::CompleteMultipart { upload, completion } = command else { return None };
-        // The file inherits the upload's ID as its UUID.
+        // A completed upload no longer exists, so recognize it by its file. That file has the
+        // upload's ID as its UUID, and must have the number of parts and the ETag that the command
+        // asks for.
         self.file(&upload.name).ok().filter(|file| {
             file.uuid == upload.id
                 && file.layout.len() == completion.parts.len().max(1)

@@ -27,20 +27,22 @@ impl Model {
     ) {
         let Some(found) = Seen::of_result(result) else { return };
 
-        // Collect the states that the query could have seen. A successful stale query reflects
-        // exactly the index in its response. Any other query may have seen any state from its lower
-        // bound on.
+        // Collect the states that the query could have seen: those at the log indexes from `first`
+        // to `last`. A successful stale query reflects exactly the index in its response. For any
+        // other query, both `min_index` and the index in the response are only lower bounds.
         let response_index = result.as_ref().map(|response| response.index.0);
         let (first, last) = match (min_index, response_index) {
             (None, Ok(index)) => (index, index),
             _ => (min_index.unwrap_or(0).max(response_index.unwrap_or(0)), u64::MAX),
         };
+        // If the model has already dropped the first of these states, skip the check.
         let Some(start) = self.position_of(first) else { return };
         let states = self.states.range(start..).take_while(|state| state.index <= last);
         let states: Vec<&State> = states.map(|state| &**state).collect();
 
         // If the response matches none of these states, describe what the model expected instead.
         let mismatch = match (query, result) {
+            // A query about the past may be refused because the server lacks that history.
             (_, Err(ClientError::Refused(refusal)))
                 if is_excused(query, refusal, min_index.is_none(), &states) =>
             {
@@ -50,8 +52,8 @@ impl Model {
                 Query::Changes { after, limit },
                 Ok(ClientResponse { answer: Answer::Changes { changes, next }, .. }),
             ) => {
-                // A page must have all changes up to the entry `first`, unless it has reached its
-                // limit.
+                // The server had applied at least the entry `first`, so the page must have all
+                // changes up to that entry. A full page may end anywhere, which 0 expresses.
                 let is_full = changes.len() as u64 >= *limit;
                 let complete_up_to = if is_full { 0 } else { first };
                 self.page_mismatch(*after..*next, complete_up_to, changes)
@@ -77,8 +79,9 @@ impl Model {
     /// Checks a page of changes that a watcher received. If the page is wrong, returns the changes
     /// that it should have had, as text. Returns `None` if the page is right, or too old to check.
     ///
-    /// The page advances its watcher from the index `cursor.start` to `cursor.end`. It must also
-    /// have all changes up to the entry `complete_up_to`.
+    /// The watcher had seen the changes up to the entry `cursor.start`, and the page claims to have
+    /// the following ones, up to and including the entry `cursor.end`. The page is also wrong if it
+    /// ends too early, and so misses a change up to the entry `complete_up_to`.
     fn page_mismatch(
         &self,
         cursor: Range<u64>,
@@ -156,6 +159,8 @@ impl Model {
 /// have seen.
 fn is_excused(query: &Query, refusal: &Refusal, is_stale: bool, states: &[&State]) -> bool {
     match (query, refusal) {
+        // `first` is where the server's history begins. The refusal is justified only if the query
+        // asks for something earlier.
         (Query::Changes { after, .. }, Refusal::HistoryGone { first }) => first > after,
         (
             Query::StatAt { index, .. }
@@ -165,6 +170,7 @@ fn is_excused(query: &Query, refusal: &Refusal, is_stale: bool, states: &[&State
             _,
         ) => match refusal {
             Refusal::HistoryGone { first } => first > index,
+            // A stale read may reach a server that has not applied the queried entry yet.
             Refusal::NotYet { applied, .. } => is_stale && applied < index,
             _ => false,
         },

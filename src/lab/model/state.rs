@@ -24,7 +24,8 @@ pub(crate) struct State {
     /// The changes to files that this entry made.
     pub(super) changes: Vec<Change>,
     pub(crate) files: BTreeMap<String, Rc<File>>,
-    /// The bytes received so far for each staged upload, by session and upload ID.
+    /// The bytes received so far for each *staged upload*, by session and upload ID. A client sends
+    /// a large content ahead in chunks, and a later command such as `Put` consumes them.
     pub(crate) staged: BTreeMap<(u64, Uuid), Bytes>,
     /// The open multipart uploads, by ID.
     pub(crate) uploads: BTreeMap<Uuid, Rc<Upload>>,

@@ -10,6 +10,10 @@
 //!
 //! The *trace* is the list of a run's messages and events. The timeline keeps hashes of it, called
 //! *checkpoints*, to verify that each replay is identical to the original run.
+//!
+//! The user can also go through a run message by message, with `Debugger::step`. The replayer stops
+//! only when all tasks are idle, by which time several messages may have arrived. So its output can
+//! go to a *queue* instead of the screen, from which the caller takes one item at a time.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -40,6 +44,8 @@ type Observer = Box<dyn Fn(&Sandbox)>;
 /// An interactive run in virtual time, in which the user can go to any time and add new steps.
 pub struct Debugger {
     timeline: Timeline,
+    /// The live run. Its field `observer`, unrelated to the one below, is a second runner that can
+    /// inspect the sandbox even while a step is running.
     pub(super) replayer: Replayer,
     screen: Rc<dyn Screen>,
     /// Creates a new watcher for each replay.
@@ -125,8 +131,8 @@ impl Debugger {
         let mut first_failure = None;
         while self.has_steps() {
             match self.go(Until::end()) {
-                // Go on after a failed step. A higher index means that the run itself cannot
-                // continue.
+                // Go on after a failed step. The guard excludes `usize::MAX`, by which `go` reports
+                // that the run itself cannot continue.
                 StopReason::Failed { step, failure } if step < steps => {
                     first_failure.get_or_insert(failure);
                 }
@@ -145,7 +151,7 @@ impl Debugger {
         self.replayer.show(true);
     }
 
-    /// Writes `text` to the file `path`, under the same rules as the statement `save`.
+    /// Writes `text` to a new file at `path`, and tells the user, as the statement `save` does.
     pub(crate) fn save(&self, path: &str, text: String) -> Result<(), Failure> {
         self.replayer.observer.save_with(path, |_| Ok(text))
     }
@@ -247,7 +253,8 @@ impl Debugger {
             step.void = step.was_typed();
         }
 
-        // After `Seen` or `Failed`, more may still happen at the current moment.
+        // If the run stopped because `until.seen` held or a step failed, more may still happen at
+        // the current moment.
         let is_moment_complete = matches!(reason, StopReason::Reached | StopReason::Finished);
         self.record_progress(is_moment_complete);
         reason
@@ -260,6 +267,8 @@ impl Debugger {
     /// If a runtime cannot be created.
     pub fn goto(&mut self, time: Time) -> io::Result<Option<Failure>> {
         self.pass_horizon(time)?;
+        // The steps that have finished are not new: if the replay repeats their failures, those
+        // have been reported already.
         let (steps_begun, is_last_running) = self.progress();
         let first_new_step = steps_begun - usize::from(is_last_running);
 
@@ -383,9 +392,11 @@ impl Debugger {
             return Ok(StopReason::Seen);
         }
 
-        // Run in two stages: to the end of the current moment, and then until the timeout. The
-        // rewind after a timeout undoes only the second stage, so count the items that are queued
-        // before that stage. At time zero there is no first stage, because nothing has begun there.
+        // Run in two stages: to the end of the current moment, and then until the timeout. At time
+        // zero there is no first stage, because nothing has begun there.
+        //
+        // If the timeout expires, the rewind below returns to the end of the first stage. The
+        // output up to that point remains valid, and `items_to_keep` says how much there is.
         let first_stage = if start > Time::default() { Some(start) } else { None };
         let mut items_to_keep = 0;
         for time in first_stage.into_iter().chain([start + timeout]) {
@@ -425,6 +436,7 @@ impl Debugger {
             forgotten += 1;
         }
 
+        // The run will continue differently, so forget the checkpoints from now on.
         self.timeline.checkpoints.borrow_mut().fork(now, self.replayer.fingerprint());
         self.timeline.end = now;
         forgotten
@@ -434,6 +446,7 @@ impl Debugger {
     pub fn cancel_step(&mut self) {
         if let Some(step) = self.replayer.under_way() {
             self.interrupt(step);
+            // Let the replayer carry out the interruption. No time passes.
             self.go(Until::time(self.now()));
         }
     }
@@ -470,10 +483,14 @@ impl Debugger {
             return Ok(saved.map(|()| Submitted::Inspected));
         }
 
-        // A read sends requests to the servers, which changes the course of the run. If there is no
-        // recorded future, the read simply becomes a step. Otherwise it runs on a copy of the run,
-        // to preserve that future. So does an inspection before the first line of a scenario, which
-        // would change how the scenario starts.
+        // A read-only statement must not invalidate the recorded future. There are two kinds:
+        //
+        // - An *inspection*, such as `status`, sends no client request, so it runs on the live
+        //   sandbox. The exception is a scenario that has not started (`is_untouched`): inspecting
+        //   it would change how it starts, so the inspection runs on a copy of the run.
+        // - A *read*, such as reading a file, sends requests to the servers, which changes the
+        //   course of the run. So it runs on a copy. If there is no recorded future to preserve, a
+        //   read becomes a step instead, like any other statement.
         if is_inspection(statement) || (is_read(statement) && self.has_future()) {
             let affects_run =
                 is_read(statement) || self.replayer.is_untouched(&self.timeline.steps);
@@ -556,9 +573,11 @@ impl Debugger {
         Ok(copy)
     }
 
-    /// Records in the timeline how far the run has come. The trace's fingerprint is recorded or
-    /// compared only if the current moment is complete, because only then does every run that stops
-    /// here have the same trace.
+    /// Records in the timeline how far the run has come.
+    ///
+    /// If everything at the current moment has happened, also makes a checkpoint: records the hash
+    /// of the trace (its *fingerprint*), or compares it with that of an earlier run that stopped
+    /// here. In the middle of a moment, the traces of two runs could differ in length.
     fn record_progress(&mut self, is_moment_complete: bool) {
         let now = self.replayer.now();
         self.timeline.end = self.timeline.end.max(now);

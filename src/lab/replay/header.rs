@@ -1,8 +1,11 @@
 //! A trace begins with a header that quotes its scenario, so that the run can be replayed from the
 //! trace alone. This module writes and reads the header.
 //!
-//! Each line of the header begins with `0.000000 scenario`. Then comes `file PATH`, or `0 SETTING`,
-//! or a step as `LINE_NUMBER TEXT`.
+//! Each line of the header begins with `0.000000 scenario`, followed by one of these:
+//!
+//! - `file PATH`, the path of the scenario;
+//! - `0 SETTING`, a setting such as `servers 5`, with 0 in place of a line number;
+//! - `LINE_NUMBER TEXT`, any other command of the scenario, called a *step*.
 
 use std::path::{Path, PathBuf};
 

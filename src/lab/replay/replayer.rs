@@ -5,10 +5,11 @@
 //! scenario begins as soon as the previous step has ended, whereas a typed line begins at its
 //! recorded time.
 //!
-//! A step may also have a recorded end time (`Step::until`), at which it is interrupted. But the
-//! command `why` replays a run with some steps left out, and a remaining step may then need longer
-//! than it originally did. If such a step has a `timeout`, it may *overrun* its end time by that
-//! much, which delays all later steps.
+//! The command `why` finds causes by replaying a run with some steps left out. So that the other
+//! steps do not shift, it *pins* each of them to its original times: the step begins at `Step::at`,
+//! and is interrupted if it is still running at `Step::until`. In the changed run, however, a step
+//! may need longer than it originally did. A step that has a `timeout` may therefore *overrun* its
+//! end time by that much, which delays all later steps.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -48,8 +49,9 @@ pub struct Replayer {
     replay_screen: Rc<ReplayScreen>,
     /// The steps that have begun.
     played: Vec<Played>,
-    /// The delays that overruns have caused. The pair `(time, delay)` means that everything that
-    /// was recorded at `time` or later happens `delay` later in this run, up to the next pair.
+    /// The delays that overruns have caused, as pairs of a recorded time and the total delay from
+    /// that time on. With `[(5 s, 1 s), (9 s, 3 s)]`, a step that was recorded at 6 s begins at 7 s
+    /// in this run, and one that was recorded at 10 s begins at 13 s.
     delays: Vec<(Time, Duration)>,
     /// Counts down from `MAX_FAILED_OVERRUNS` whenever a step overruns and still does not succeed.
     failed_overruns_left: u8,
@@ -144,10 +146,13 @@ impl Replayer {
         let time = VirtualTime::start()?;
         let mut options = timeline.options();
 
-        // Switch the invariant monitor off where possible. A run with a listener is compared only
-        // with other such runs, so it needs no monitor unless a step may wait for something that
-        // only the monitor sees. The keywords below identify such steps. A false positive is
-        // harmless, because an unnecessary monitor does not affect the run.
+        // Switch the invariant monitor off where possible. It stays on in three cases:
+        //
+        // - The run has no listener. A run with one is a trial of `why`, which is compared only
+        //   with other trials.
+        // - A step may wait for something that only the monitor sees. The keywords below identify
+        //   such steps. A false positive is harmless, because the monitor does not affect the run.
+        // - The listener needs the *facts*, the events that servers report to the monitor.
         let may_need_monitor = |step: &Step| {
             let text = step.text.to_ascii_lowercase();
             ["entry", "split", "tied", "repeated", "violated", "submit"]
@@ -165,6 +170,9 @@ impl Replayer {
         let sink = trace_sink.clone();
         sandbox.events().watch_trace(move |line| {
             sink.add(line);
+            // An untrusted scenario, as in the browser laboratory, is *confined*: it is aborted if
+            // it takes too long. `note_work` checks that limit, and `confinement::bounded`, which
+            // wraps the run, aborts it. For any other run, neither has an effect.
             confinement::note_work(sink.fingerprint().lines);
         });
         let event_screen = replay_screen.clone();
@@ -294,6 +302,7 @@ impl Replayer {
                 time.until_idle().await;
                 match reason {
                     Some(reason) => return reason,
+                    // `next_stop` has run out of steps.
                     None if until.finished && self.is_done(steps) => return StopReason::Finished,
                     None => {}
                 }
@@ -346,6 +355,8 @@ impl Replayer {
                         if matches!(wake_reason, WakeReason::Seen) {
                             return Some(StopReason::Seen);
                         }
+                        // A void step originally failed to access a local file. It might succeed
+                        // now, which would change the run.
                         if step.void {
                             self.skip();
                             continue;
@@ -363,8 +374,8 @@ impl Replayer {
                 }
             }
 
-            // A step is running. Its deadline is its recorded end time, unless the replayer has to
-            // stop earlier anyway.
+            // A step is running. Wait until its recorded end time or until the replayer has to
+            // stop, whichever comes first. `deadline` is `Some` only in the first case.
             let step = steps.get(self.next() - 1);
             let recorded_end = step.and_then(|step| step.until);
             let deadline = recorded_end.filter(|end| *end <= until.time);
@@ -422,6 +433,7 @@ impl Replayer {
     /// Ends the step that was running. Returns a reason to stop if it failed.
     fn end(&mut self, steps: &[Step], (runner, flow): StepOutput) -> Option<StopReason> {
         let step = self.next() - 1;
+        // `interrupt` takes the sender, so a missing sender means that the step was interrupted.
         let interrupted =
             self.under_way.as_ref().is_some_and(|running| running.interrupt.is_none());
         let ending = if interrupted { Ending::Interrupted } else { Ending::of(&flow) };
@@ -479,13 +491,13 @@ impl Replayer {
         // The step runs as a future that owns the runner, and returns it even if it is interrupted.
         let (interrupt, mut interrupted) = oneshot::channel();
         let text = step.text.clone();
-        // A step with a location (`FILE:LINE: `) runs as a scenario line. Without one, it runs as a
-        // typed line.
+        // Choose how the step runs. If the cluster has no leader, a scenario line waits for one,
+        // whereas a typed line fails at once. `Some` selects the former, and holds the line's
+        // location as `FILE:LINE: `.
         let location = match step.line {
             Some(number) => Some(format!("{}:{number}: ", step.file.display())),
-            // A typed line has a timeout only if it succeeded in the original run, and it should
-            // succeed in this changed run, too. So run it as a scenario line, which waits for a
-            // leader instead of failing at once.
+            // A typed line has a timeout only if `why` has pinned it and it succeeded originally.
+            // It should succeed in this changed run, too, so let it wait for a leader.
             None if !step.timeout.is_zero() => Some(String::new()),
             None => None,
         };

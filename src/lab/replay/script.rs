@@ -43,6 +43,7 @@ pub(super) fn write(
     };
     let machine = match timeline.machine() {
         Some(blueprint) => format!("{}\n", Statement::Machine(blueprint.name().to_owned())),
+        // The line `machine exercise` marks a run whose servers use a student's own Raft.
         None if has_student_servers() => format!("{}\n", Statement::Machine(EXERCISE.to_owned())),
         None => String::new(),
     };
@@ -51,6 +52,8 @@ pub(super) fn write(
     // Write each step so that it begins at the same time, has the same effect, and succeeds.
     let mut script = Script { text, reached: Time::default(), as_typed: false, has_lines: false };
     for (step, played) in timeline.steps().iter().zip(played) {
+        // A step that is still running counts as interrupted now. A step without a statement was
+        // skipped or did not parse.
         let (ended, ending) = played.end.unwrap_or((now, Ending::Interrupted));
         let Some(statement) = &played.statement else { continue };
         let took = ended.since(played.began);
@@ -67,8 +70,8 @@ pub(super) fn write(
         script.wait_until(played.began);
         match repeated {
             Statement::AsTyped => script.go_on_as_typed(),
-            // The order may have skipped some of its servers, so the original text may not be what
-            // ran.
+            // With `narrows_orders`, an order skips the servers that cannot carry it out. The
+            // original text may then name more servers than the statement that really ran.
             Statement::Try(_) | Statement::TryIntervene(_) if timeline.narrows_orders => {
                 script.line(&repeated);
             }
@@ -79,11 +82,13 @@ pub(super) fn write(
         script.reached = ended;
     }
 
-    // Without `as-typed`, the scenario would run on until its background jobs have ended.
+    // The scenario must end at `now`. Without `as-typed`, it would run on until its background jobs
+    // have ended. An empty run has no jobs, and needs no such line.
     if script.has_lines || now > script.reached {
         script.go_on_as_typed();
     }
     script.wait_until(now);
+    // Check that the text can be parsed again; it may be too long, for example.
     readable(script.text)
 }
 
@@ -147,13 +152,15 @@ impl Script {
 fn repeat(statement: &Statement, step: &Step, ending: Ending, took: Duration) -> Option<Statement> {
     let repeat_inner = |inner: &Statement| repeat(inner, step, ending, took);
     Some(match (statement, ending) {
-        // These statements did not affect the cluster, or belong to the scenario's header.
+        // These statements did not affect the cluster, or belong to the scenario's header. `Void`
+        // means that the step was skipped, or failed before it reached the cluster.
         (_, Ending::Void)
         | (Statement::Quit | Statement::Save(_) | Statement::History(_), _)
         | (Statement::Setting(_) | Statement::Machine(_), _)
         | (Statement::Why(_) | Statement::WhyFailed | Statement::TimeTravel(_), _) => return None,
         (_, Ending::Done) => statement.clone(),
-        // The statement failed or was interrupted. Reduce it to the part that acted on the cluster.
+        // From here on, the statement has failed or was interrupted. First reduce it to the part
+        // that acted on the cluster, if any: remove a `let`, a `try for` or a `try` around it.
         (Statement::Let { binding: Binding::Load(load), .. }, _) => {
             let call = FileCall { at: None, command: FileCommand::Load(load.clone()) };
             repeat_inner(&Statement::File { call, background: false })?

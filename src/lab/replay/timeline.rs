@@ -41,14 +41,16 @@ pub struct Timeline {
     /// programs that never use one, such as the browser laboratory.
     pub(super) machine: Option<(Blueprint, Attach)>,
     pub(super) steps: Vec<Step>,
-    /// Fingerprints of the trace so far, with which replays are compared.
+    /// Hashes of the *trace*, the list of the run's messages and events. A replay is compared with
+    /// them, to verify that it is identical to the original run.
     pub(super) checkpoints: Rc<RefCell<TraceCheckpoints>>,
     /// The latest time that any run of this timeline has reached.
     pub(super) end: Time,
     /// Whether the run is meant to violate an invariant. If so, a violation does not make a step
     /// fail.
     pub(crate) expects_violation: bool,
-    /// Whether a trace listener needs the events that servers report to the invariant monitor.
+    /// Whether the caller of `replayer` analyzes the *facts*, the events that servers report to the
+    /// invariant monitor. If so, the replay must not switch that monitor off.
     pub(crate) needs_facts: bool,
     /// Whether each order skips the servers that cannot carry it out. That is needed when steps
     /// have been left out: without `crash 5`, `recover 1,5` must still recover S1.
@@ -77,7 +79,8 @@ pub struct Step {
     /// does. Otherwise, it first waits until all tasks are idle, as a typed line does.
     pub(super) at_once: bool,
     /// The time at which a replay interrupts the step if it is still running. It is set when the
-    /// user interrupts the step, and by `Timeline::pinned`.
+    /// user interrupts the step. `Timeline::pinned` sets it to the time at which the step ended in
+    /// the original run.
     pub(super) until: Option<Time>,
     /// Whether the step was typed, and failed to read or write a local file. Replays skip such a
     /// step, because it might succeed the next time and so change the run.
@@ -107,8 +110,10 @@ impl Timeline {
         };
         let mut steps: Vec<Step> = scenario.steps.iter().map(convert_step).collect();
 
-        // A scenario ends only when its background jobs have ended, unless it quits or contains
-        // `as-typed`. So if it may start a job, append the step `wait jobs`.
+        // At its end, a scenario waits for its background jobs. A timeline simply ends with its
+        // last step, so append the step `wait jobs` if the scenario may start a job. The exceptions
+        // are a scenario that quits, which skips this step, and one that contains `as-typed`, which
+        // makes it behave like a session at the prompt.
         let may_start_job = |step: &Step| {
             let word = step.text.split_whitespace().next().unwrap_or_default();
             // `&` runs a command in the background. It may follow a prefix such as `at 2`, so
@@ -199,9 +204,12 @@ impl Timeline {
         Replayer::new(self, None, listener, Rc::new(NoScreen), |_, _| {})
     }
 
-    /// Returns a timeline of the steps that were `played`, each pinned to the times at which it
-    /// began and ended, so that removing other steps does not shift it. A step that succeeded may
-    /// take up to `timeout` longer, because later steps may rely on its success.
+    /// Prepares a timeline for the command `why`, which replays a run with some steps left out.
+    /// `played` says how each step went in the original run; steps that did not begin are dropped.
+    ///
+    /// Each step is *pinned* to the times at which it began and ended, so that removing other steps
+    /// does not shift it. A step that succeeded may take up to `timeout` longer, because later
+    /// steps may rely on its success.
     pub(crate) fn pinned(&self, played: &[Played], timeout: Duration) -> Self {
         let mut pinned = self.clone();
         pinned.checkpoints = Rc::default();

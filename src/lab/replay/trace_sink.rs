@@ -3,7 +3,8 @@
 //!
 //! - It computes a running hash of the trace, the *fingerprint*, and compares it with *checkpoints*
 //!   from earlier runs. That verifies that a replay is identical to the original run.
-//! - It queues readable lines for a user who steps through the run message by message.
+//! - It queues readable lines for *stepping*, in which the user goes through the run message by
+//!   message. (A *step*, in contrast, is one command of the run.)
 //! - Instead of both, it can pass the trace to a *listener*, with which the command `why` analyzes
 //!   a run.
 
@@ -35,8 +36,8 @@ struct SinkState {
     /// The output that the user has not seen yet. It is `None` unless output is being queued for
     /// stepping.
     queue: Option<VecDeque<ReplayOutput>>,
-    /// Whether the queue only collects trace lines for later stepping. The results of steps then
-    /// bypass it.
+    /// Whether the user is not stepping now, but may want to step through these trace lines
+    /// afterwards. Only the lines are then queued, and the results of steps are shown at once.
     is_only_collecting: bool,
     /// If set, receives every item at once, and no line is hashed or queued.
     listener: Option<TraceListener>,
@@ -184,6 +185,7 @@ impl SinkState {
 
         // Queue the line in readable form.
         let at = line.at;
+        // If the message is no longer remembered, the word "again" takes the place of its text.
         let describe_message =
             |number| self.sent.get(number).map_or("again".to_owned(), Message::to_string);
         let output = match &line.kind {

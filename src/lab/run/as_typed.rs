@@ -20,6 +20,8 @@ impl<C: Cluster> Runner<C> {
     /// scenario follow each other without settling, just as when `submit` is typed at the prompt.
     pub(super) async fn settle_after(&self, statement: &Statement) {
         // `as_typed` holds the nesting depth of the scenario that contains the `as-typed` line.
+        // `scenario_dirs` has one element for each running scenario, so its length is the current
+        // depth.
         let is_in_typed_scenario = self.as_typed == Some(self.scenario_dirs.len());
         // `try_for` has already waited for the servers to settle.
         let has_settled = matches!(statement, Statement::TryFor { .. });
@@ -35,6 +37,7 @@ impl<C: Cluster> Runner<C> {
         let scenario_depth = self.scenario_dirs.len();
         let submit_depth = self.submitted.len();
 
+        // `carry_out_with_leader` needs a cell for the outcome of a command, which is unused here.
         let outcome = Rc::default();
         let give_up = async {
             clock.sleep(time).await;

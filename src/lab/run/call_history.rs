@@ -63,6 +63,7 @@ pub(super) struct CallHistory {
     unmodelled: Vec<Vec<String>>,
     /// A description of the first read that is known to have returned a wrong result.
     false_read: Option<String>,
+    /// Detects a read that misses an acknowledged change, for scenarios that expect one.
     pub(super) stale_reads: StaleReads,
     /// The reference model for the workload that uses all commands. The calls of that workload are
     /// checked against the model, and not recorded here.
@@ -136,6 +137,8 @@ impl CallHistory {
         let kept = Content(Bytes::copy_from_slice(content.unwrap_or_default()));
         self.bytes += kept.0.len();
         let operation = operation(kept);
+        // A rename may take effect even if it is never answered, so from now on the file may have
+        // the new name.
         if let Operation::Rename { from, to } = &operation {
             self.names.add_possible(from, to);
         }
@@ -289,6 +292,7 @@ impl CallHistory {
         self.names.all()
     }
 
+    /// Returns every name that the referenced file may have had.
     fn possible_names(&self, reference: &str) -> Vec<String> {
         self.names.possible(reference)
     }
@@ -313,10 +317,12 @@ impl CallHistory {
         let is_checked = |call: &&LockCall| match (&call.operation, call.outcome()) {
             // A lock is a file, so `NameExists` may mean that an ordinary file command had taken
             // its name. The lock calls alone cannot explain such a refusal, so keep the call only
-            // if no file command used that name.
+            // if no file command used that name, whether on a checked or an unchecked file.
             (LockOperation::Take { lock }, LockOutcome::Other(Outcome::NameExists)) => {
                 !unchecked.contains(lock) && !checked_files.contains(lock.as_str())
             }
+            // A fenced write, which is made under a lock, contains a `change` to a file. Keep it
+            // unless that file is left out. Other lock calls have no `change`, and are always kept.
             (operation, _) => {
                 operation.change().is_none_or(|change| !unchecked.contains(change.name()))
             }
