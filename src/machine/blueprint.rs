@@ -60,7 +60,7 @@ impl Codec {
 }
 
 impl Blueprint {
-    /// Returns the blueprint of `M`, without an observer.
+    /// Returns the blueprint of `M`, without an *observer*: a callback that inspects the state.
     pub fn of<M: AnyMachine>() -> Self {
         Self::new::<M>(None, None)
     }

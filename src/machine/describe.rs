@@ -18,6 +18,8 @@ const MAX_CHARS_IN_ERRORS: usize = 1000;
 pub fn entry<M: AnyMachine>(entry: &[u8]) -> String {
     match Message::parse(entry) {
         Some(Message::Open { .. }) => "open a session".to_owned(),
+        // A tick is an entry without commands. It either triggers the state machine's alarm, or
+        // raises its edition: the set of rules by which it applies entries.
         Some(Message::Tick) => match edition_of(entry) {
             Some(edition) => format!("raise the edition to {edition}"),
             None => "wake the machine".to_owned(),
@@ -31,6 +33,7 @@ pub fn entry<M: AnyMachine>(entry: &[u8]) -> String {
             }
         }
         None if AUDIT == entry => "compare the records".to_owned(),
+        // The only other valid entries are the steps of a backup's import.
         Some(Message::Query { .. }) | None => {
             describe_step(entry).unwrap_or("an unreadable command").to_owned()
         }
@@ -69,7 +72,7 @@ fn command<M: AnyMachine>(command: Option<Item<'_>>, max_chars: usize) -> String
 }
 
 /// Returns whether the entry with this outcome was refused: it was not executed, or it had commands
-/// and none of them reached the state machine.
+/// and none of them reached the state machine. Such commands have the result `Item::Unreadable`.
 pub(crate) fn is_refusal(outcome: &[u8]) -> bool {
     match Outcome::parse(outcome) {
         Some(Outcome::Done { results, .. }) => {

@@ -48,7 +48,7 @@ impl StateHash {
     }
 
     /// Hashes a value like `of`, and also returns the name of a field that `skip_serializing_if`
-    /// has left out, if there is one.
+    /// has left out, if there is one. postcard cannot read back a value that lacks a field.
     #[inline]
     pub(crate) fn with_skipped_field<T: Serialize + ?Sized>(
         value: &T,
@@ -92,8 +92,9 @@ impl From<u64> for StateHash {
 }
 
 /// The most recently computed hash of a state. The more a hash costs, the more commands pass before
-/// the next hash. For example, a state of 800 values is hashed about once per 100 commands. This
-/// schedule depends on the log alone, so all servers hash at the same entries.
+/// the next hash. For example, with a budget of 8 values per command, a state of 800 values is
+/// hashed about once per 100 commands. This schedule depends on the log alone, so all servers hash
+/// at the same entries.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(crate) struct LastHash {
     value: u64,
@@ -269,6 +270,8 @@ impl<'a> Serializer for &'a mut Hasher {
         value.serialize(self.add(variant.into()))
     }
 
+    /// Hashes a collection. The standard collections call this method, whose parameter `I` reveals
+    /// their type. `serialize_seq` does not learn the type, and so must ignore the order.
     fn collect_seq<I: IntoIterator<Item: Serialize>>(self, elements: I) -> Hashed {
         let mut elements = elements.into_iter();
         if is_ordered::<I>() {
@@ -367,6 +370,7 @@ impl ser::SerializeSeq for Unordered<'_> {
 
     fn serialize_element<T: Serialize + ?Sized>(&mut self, value: &T) -> Hashed {
         value.serialize(&mut *self.hasher)?;
+        // Move the element's hash into the sum, and reset the hasher to 0 for the next element.
         let element_hash = std::mem::take(&mut self.hasher.hash.value);
         self.sum = self.sum.wrapping_add(mix(element_hash, 1));
         Ok(())

@@ -1,6 +1,10 @@
 //! Hashes JSON text independently of the order of object members, which is arbitrary in the JSON of
 //! a `HashMap`. Nodes of different releases compare the result, so this module does not use a JSON
 //! parser, whose output depends on its version and its Cargo features.
+//!
+//! The text is hashed in one pass. Each member of an object, such as `"a":1`, is hashed separately,
+//! and the object's hash is the sum of its members' hashes. So `{"a":1,"b":2}` and `{"b":2,"a":1}`
+//! hash alike. The order in an array does matter, so all its elements together count as one member.
 
 use jangada_files::internal::checksum::{self, mix};
 
@@ -46,6 +50,7 @@ pub(crate) fn hash(text: &[u8]) -> Option<u64> {
                     _ => {}
                 }
             },
+            // A container begins. Save the hash of the enclosing member, and start a new hash.
             (b'{' | b'[', _) if open.len() < MAX_DEPTH => {
                 let hash_before = mix(hash, checksum::of(&text[start..=at]));
                 open.push(Container { bracket: byte, hash_before, member_sum: 0 });

@@ -50,6 +50,7 @@ impl Default for SessionTable {
             limits: Limits {
                 sessions: MAX_SESSIONS,
                 answer_bytes: MAX_KEPT_BYTES,
+                // Each session keeps one outcome.
                 unacknowledged: 1,
                 ..Limits::default()
             },
@@ -92,6 +93,7 @@ impl SessionTable {
         serial: u64,
         outcome: &mut Vec<u8>,
     ) -> bool {
+        // A request acknowledges all earlier ones, so the table may drop their outcomes.
         let id = RequestId { session, serial, acknowledged: serial };
         match self.sessions.admit(index.0, id, &self.limits) {
             Ok(None) => {

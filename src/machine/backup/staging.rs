@@ -5,6 +5,8 @@
 //! the import is *sealed*: the candidate is completed, and can then replace the current state.
 //! `Portable`, in `portable.rs`, calls this module for each of these steps.
 //!
+//! To *commit* the candidate is to make it save its state, which is unrelated to a Raft commit.
+//!
 //! A snapshot lets a server drop the log entries that carried the parts. So a snapshot that is
 //! taken during an import begins with the import's progress and the contents of the spool:
 //!
@@ -108,13 +110,15 @@ impl<R: Replaceable> Staging<R> {
         factory: &MachineFactory<R::Machine>,
     ) -> Self {
         let work = catching_panics(|| {
+            // Fail early if this binary's state machine cannot read the backup.
             Description::parse(&progress.description)?.check::<R::Machine>(R::IS_ON_DISK)?;
+
             clean_up::<R>(home);
             let folder = Folder(R::IS_ON_DISK.then(|| home.of_candidate()));
 
-            // Give the candidate a factory of its own, with new controls and no observer. With the
-            // live state machine's factory, the candidate would publish its version and alarm to
-            // the server, and show its state to a simulation's observer.
+            // Give the candidate a factory of its own. The live state machine's factory is linked
+            // to the server, and perhaps to a simulation that observes the state. Through those
+            // links, the candidate's version, alarm and state would pass for the live ones.
             let factory = MachineFactory::new(factory.arguments.clone());
             let candidate = R::open(&home.of_candidate(), home.cluster, factory)?;
             Ok(Work { spool: Spool::new(home)?, candidate, folder })
@@ -142,6 +146,9 @@ impl<R: Replaceable> Staging<R> {
 
     /// Completes the candidate after the last part. This commits the candidate, raises it to the
     /// cluster's active `edition`, and migrates it to the version in `Progress`.
+    ///
+    /// The edition is like a second version number, for the state machines that come with jangada,
+    /// such as SQLite. It selects the rules by which they apply entries.
     pub(super) fn seal(&mut self, edition: u32) {
         let Progress { id, version, time, length, .. } = self.progress;
         self.progress.is_sealed = true;
@@ -150,10 +157,17 @@ impl<R: Replaceable> Staging<R> {
             if length == 0 {
                 return Err("it has no state".to_owned());
             }
+            // The checkpoint is empty, because the candidate has no position in the log yet.
             candidate.commit(Checkpoint::default())?;
 
-            // Bring the candidate's index, edition and version up to date, by applying the same
-            // entries that would do so in a running cluster.
+            // Bring the candidate up to date with up to three entries, of the kinds that a running
+            // cluster would use. These entries are in no log, so they borrow `id` as their index.
+            // That is the index of the entry that opened the import's session, and is the same on
+            // all servers.
+            //
+            // The first entry makes `Context::index`, the entry number that the application sees,
+            // jump past all numbers of the backup's cluster. The other two raise the edition and
+            // the version.
             if let Some(index) = description?.continues_at {
                 candidate.apply(Index(id), &wire::renumbered(index, &[]))?;
             }

@@ -31,7 +31,8 @@ const MAX_QUEUED: usize = 1024;
 const MAX_HELD_BYTES: usize = 64 << 20;
 /// The overhead that is counted for each call, in addition to the bytes of its value.
 const CALL_BYTES: usize = 2048;
-/// The maximum number of entries in flight. Each of them needs its own session.
+/// The maximum number of entries in flight. Each of them needs its own session, because a session
+/// has only one request at a time.
 const MAX_ENTRIES: usize = 16;
 /// The maximum number of commands in an entry. A server applies all commands of an entry in one go,
 /// so a larger batch would delay its other work.
@@ -42,8 +43,8 @@ const MAX_BATCH_BYTES: usize = 64 << 10;
 /// How long after its deadline a command may time out. It can be late for two reasons:
 ///
 /// - The deadlines of unsent commands are checked only at this interval.
-/// - All commands in a batch share the latest of their deadlines, which differ by at most this
-///   much.
+/// - A batch times out as a whole, at the latest deadline of its commands. Commands are batched
+///   only if their deadlines differ by at most this much.
 const DEADLINE_TOLERANCE: Duration = Duration::from_millis(25);
 /// Timeouts are capped at this, so that computing a deadline cannot overflow.
 const MAX_TIMEOUT: Duration = Duration::from_secs(1 << 30);
@@ -59,7 +60,8 @@ pub(super) enum Kind {
     /// Runs a long query, which the server answers on a separate thread.
     LongRead(Option<ServerId>),
     /// Reads as soon as an entry after the given index is committed, or at once if the index is
-    /// `None`.
+    /// `None`. The `Topic` says what to read: the state for `wait_for`, or the latest changes for a
+    /// watch.
     Wait(Topic, Option<ServerId>, Option<Index>),
     /// Gets the cluster's current log index, through a linearizable read without a query. The
     /// answer is empty.
@@ -99,7 +101,7 @@ pub(super) struct Inbox {
 struct Driver {
     client: SessionClient,
     waiters: Rc<Waiters>,
-    /// The commands that have not been put into a batch yet, each preceded by its deadline.
+    /// The commands that have not been put into a batch yet, each with its deadline.
     unsent: RefCell<VecDeque<(Instant, Call)>>,
     /// The number of entries in flight.
     entries_in_flight: Cell<usize>,
@@ -158,9 +160,11 @@ impl Call {
 }
 
 impl Inbox {
-    /// Returns the driver's future, which must run on this thread. It runs until the handle is
-    /// dropped, or until a call arrives after the client's server has stopped, which `has_ended`
-    /// reports.
+    /// Returns the driver's future, which must run on this thread. The future ends when the
+    /// `Handle` is dropped.
+    ///
+    /// `has_ended` tells whether the client's server has stopped. If so, the future also ends, once
+    /// the next call arrives.
     pub(super) fn drive(
         mut self,
         client: SessionClient,

@@ -70,6 +70,9 @@ pub struct Client<M: AnyMachine> {
 impl<M: AnyMachine> Client<M> {
     /// Returns a client, and the receiving end of its channel. The caller must start the driver
     /// task with `Inbox::drive`.
+    ///
+    /// `machine_thread` identifies the thread of the local server's state machine, on which
+    /// blocking calls are refused. It stays empty if there is no such thread.
     fn new(reads_at: Option<ServerId>, machine_thread: Arc<OnceLock<ThreadId>>) -> (Self, Inbox) {
         let (driver, inbox) = driver::channel(machine_thread);
         let client = Self {
@@ -213,12 +216,12 @@ impl<M: AnyMachine> Client<M> {
 
     /// Repeats a query until `is_wanted` accepts the answer, and returns that answer. The client
     /// runs the [`query`](Self::query) immediately, and again whenever an entry has been applied
-    /// since the last answer. It observes every lasting state, but may miss one that the next entry
-    /// undoes.
+    /// since the last answer. So it never misses a state that persists, but may miss one that the
+    /// next entry undoes.
     ///
     /// This method waits indefinitely, even while the cluster has no leader: wrap it in a timeout,
-    /// or drop it. All waiters of a client and its clones share one long poll, and those with equal
-    /// queries share their reads.
+    /// or drop it. All waiting calls of a client and its clones share one long poll, which tells
+    /// them of new entries. Calls with equal queries also share their reads.
     ///
     /// ```
     /// # use jangada_machine::{Client, Error, Machine};
@@ -262,9 +265,10 @@ impl<M: AnyMachine> Client<M> {
     /// appear.
     ///
     /// The watch survives leader changes, and switches to another server if its server fails. Each
-    /// server keeps at least its last 8 MiB of commands and replies, but none from before the state
-    /// that it has started with, restored from a snapshot, or imported. If no server has the next
-    /// change, the watch fails with [`Error::Behind`].
+    /// server keeps at least its last 8 MiB of commands and replies. That history begins anew when
+    /// the server starts, restores a snapshot or imports a backup, and has nothing from before the
+    /// state that the server has loaded. If no server has the next change, the watch fails with
+    /// [`Error::Behind`].
     ///
     /// ```
     /// # use jangada_machine::{ChangeKind, Client, Consistency, Error, Machine};
@@ -297,10 +301,14 @@ impl<M: AnyMachine> Client<M> {
     /// queries that node, and any other client queries the server that it reached last.
     ///
     /// A [stale](Consistency::Stale) query goes to no other node, and is retried there until its
-    /// timeout. For any other query, the node learns from the leader which entry it must have
-    /// applied. If the node refuses, is down, or has not responded within 1 s, the leader or
-    /// another node answers. A [lease](Consistency::Lease) saves time only if the client knows that
-    /// the node is the leader, as a node's own client does; otherwise the read is linearizable.
+    /// timeout.
+    ///
+    /// For any other query, the node asks the leader how far the log is committed, and answers once
+    /// it has applied that much. If the node refuses, is down, or has not responded within 1 s, the
+    /// leader or another node answers.
+    ///
+    /// A [lease](Consistency::Lease) saves time only if `node` is the leader and the client knows
+    /// that, as the leader's own client does. Otherwise the query runs as a linearizable one.
     #[must_use]
     pub fn with_reads_at(&self, node: impl Into<ServerId>) -> Self {
         Self { reads_at: Some(node.into()), ..self.clone() }
@@ -319,6 +327,9 @@ impl<M: AnyMachine> Client<M> {
 
     /// Passes a call to the driver task, and waits for the response. Commands do not come through
     /// here: see `propose`.
+    ///
+    /// If the server cannot decode `value`, the driver calls `check` to try that in this process,
+    /// which may give a more precise error.
     async fn send(
         &self,
         value: Vec<u8>,

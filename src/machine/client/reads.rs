@@ -62,9 +62,9 @@ impl Reader {
                 return self.retry_at(server, &Request::Read(query, consistency), timeout).await;
             }
 
-            // Try the chosen server once, unless it is being skipped as slow. If it is the leader,
-            // it needs no separate attempt: `repeat_query` below asks the leader first, and waits
-            // for it as long as it leads.
+            // Try the chosen server once, unless `claim_attempt` says to skip it as slow. If it is
+            // the leader, it needs no separate attempt: `repeat_query` below asks the leader first,
+            // and waits for it as long as it leads.
             let is_leader = self.servers.leader() == Some(server);
             if !is_leader && self.claim_attempt(server) {
                 // Make the read linearizable even if the caller has asked for a lease read. With a
@@ -80,6 +80,7 @@ impl Reader {
             }
         }
 
+        // Ask the presumed leader, and retry until the timeout.
         self.servers.repeat_query(Request::Read(query, consistency), timeout).await
     }
 

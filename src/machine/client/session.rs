@@ -143,8 +143,8 @@ impl SessionClient {
                 }
             };
 
-            // Send the request. Its retries have the same serial number, so it is applied at most
-            // once.
+            // Send the request. `repeat` retries it with the same serial number, so it is applied
+            // at most once. `maybe_applied` tells whether any attempt went unanswered.
             let session = Session { id, serial: serial + 1 };
             let entry = wire::request(id, session.serial, commands.clone().map(Item::Value));
             let (answered, maybe_applied) =

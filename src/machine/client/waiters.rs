@@ -7,6 +7,10 @@
 //!    waiters share one long poll: a request that the server holds until it applies another entry.
 //! 2. It is *due* once there is a newer entry, and then gets its answer from a linearizable read.
 //!    Due waiters that ask the same `Question` share one read.
+//!
+//! A waiter of `wait_for` reads the application's state. A waiter of a watch reads the *history*,
+//! which is each server's record of the latest changes that it has applied. One read returns one
+//! *page* of those changes.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -29,7 +33,8 @@ use crate::error::Error;
 use crate::instance::history::Page;
 use crate::value::decode;
 
-/// A long poll that gets no answer in this time is restarted, unless its callers are gone.
+/// A long poll that gets no answer in this time is restarted, unless its callers are gone. The read
+/// for a due waiter also gets at least this much time.
 const POLL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Servers of release 0.1.0 (2026-12-26) do not support long polls, and are polled at this
 /// interval.
@@ -62,7 +67,7 @@ pub(super) struct Waiters {
     has_ended: Box<dyn Fn() -> bool>,
     /// The last entry that is known to be committed.
     known_commit: Cell<Index>,
-    /// The calls that have already seen the state as of `known_commit`.
+    /// The calls that have already seen the state as of `known_commit`, and wait for a later entry.
     parked: RefCell<Vec<(Question, Call)>>,
     /// Whether a task runs the long poll for the parked calls.
     is_polling: Cell<bool>,
@@ -190,6 +195,7 @@ impl Waiters {
                 self.ask(&question, timeout.max(POLL_TIMEOUT)).await
             };
             match answered {
+                // A waiter has no time limit, so keep the calls and retry after a temporary error.
                 Err(Error::NotDone(reason)) if !is_final(reason) => sleep(RETRY_DELAY).await,
                 _ => {
                     for call in calls.drain(..) {

@@ -77,9 +77,10 @@ pub struct Watch<M: AnyMachine> {
     pub(super) client: Client<M>,
     /// The position of the first piece that has not been fetched.
     next: Cursor,
-    /// The log index at which the last page was read: the next fetch waits for a later entry. It is
-    /// `None` if the next fetch need not wait, because it is the first or because the server has
-    /// further pieces already.
+    /// The log index at which the last page was read. The next fetch waits for a later entry.
+    ///
+    /// It is `None` if the next fetch need not wait: before the first page, and after a page that
+    /// the server has cut short because it was full.
     seen: Option<Index>,
     /// The request for the next page, while it is in flight.
     fetch: Option<Fetch>,

@@ -19,7 +19,8 @@ use crate::shape::Examples;
 use crate::value;
 
 /// Returns the description of a backup, followed by the parts of its state. The backup contains the
-/// committed records of `state`, and is labelled with `version` and with the newest edition.
+/// committed records of `state`. It is labelled with the application's `version`, and with
+/// `D::EDITION`, the newest set of rules by which `D` can apply entries.
 pub fn to_backup<D: DiskMachine>(
     state: &D,
     version: u32,

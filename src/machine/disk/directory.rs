@@ -40,6 +40,8 @@ pub(super) struct Directory {
     /// Whether `state/` is marked as a complete state.
     is_complete: bool,
     /// Whether commits leave the state marked as incomplete, so that the next start discards it.
+    /// This is set while a backup is being imported. A partial import does not survive a restart,
+    /// so the server must then recover it from the snapshot and the log.
     is_provisional: bool,
     /// Whether the state was found to differ from the states of the other servers.
     is_diverged: bool,

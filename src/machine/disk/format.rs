@@ -8,15 +8,17 @@
 //! magic      = "jangada disk machine\n"
 //! ```
 //!
-//! So that older releases can read as much as possible, the oldest format that can represent the
-//! state is written:
+//! A `?` marks an optional field, and the format number says which of them are present. The writer
+//! chooses the oldest format that can represent the state, so that older releases can read as much
+//! as possible:
 //!
 //! - Format 1 has none of the optional fields. It is used while the `Setting` has its default
 //!   value.
 //! - Format 2 adds the setting: the active version, the time and the alarm.
 //! - Format 3 adds the offset that `Context::index` adds to the log index. It is used only after a
 //!   backup was restored or the cluster was salvaged.
-//! - Format 4 adds the edition, and is used once that is above 1.
+//! - Format 4 adds the edition, which selects the rules by which a state machine such as SQLite
+//!   applies entries. It is used once the edition is above 1.
 //!
 //! Everything after the format is encoded by postcard. [`stream`](super::stream) describes the
 //! frames.

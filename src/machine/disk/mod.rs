@@ -150,6 +150,8 @@ fn copy_through_export<D: DiskMachine>(state: &mut D, version: u32) -> DiskResul
 /// simulation can compare it with another state.
 fn commit_and_encode<D: DiskMachine>(state: &mut D, version: u32) -> DiskResult<Stored> {
     state.commit(&[])?;
+    // If equal states can have different exports, the state machine provides other records for
+    // the comparison.
     match state.compared_records()? {
         Some(records) => hash_and_encode(records, version),
         None => hash_and_encode(state.export()?, version),

@@ -1,10 +1,15 @@
 //! This module opens a [`DiskMachine`] in its directory and drives it for a server. It applies
 //! entries, commits checkpoints, and converts between the state machine's records and snapshots.
 //!
-//! The state machine stores a *checkpoint* with each commit. It holds the index of the last applied
-//! entry, the client sessions, and the `Setting` (the active version, the time and the alarm). A
-//! *scan* computes one hash over all records. In this file, an *import* restores a Raft snapshot;
-//! backups are handled by the wrapper `Portable`.
+//! - A *commit* makes the state machine's changes durable. It is unrelated to a Raft commit.
+//! - A *checkpoint* is stored with each commit. It holds the index of the last applied entry, the
+//!   client sessions, and the `Setting` (the active version, the time and the alarm).
+//! - A checkpoint's *fingerprint* is a hash of the last applied entry, by which the server checks
+//!   that the state belongs to its log. A state that was restored from a snapshot has none.
+//! - A state is *complete* once it has been committed as a whole. A marker file in the directory
+//!   records that, and a state without the marker is discarded at the next start.
+//! - A *scan* computes one hash over all records.
+//! - An *import* restores a Raft snapshot. Backups are handled by the wrapper `Portable`.
 //!
 //! When a node starts with a new binary, it *rebuilds* a small state, to verify that the new code
 //! produces the same records:
@@ -125,8 +130,8 @@ fn panic_as_error<T>(result: Option<DiskResult<T>>) -> DiskResult<T> {
     result.unwrap_or_else(|| Err("it panics".into()))
 }
 
-/// Opens the application's state in `directory`, and lets it draw its secret if the node has a
-/// source of randomness.
+/// Opens the application's state in `directory`. If the node has a source of randomness, the state
+/// machine may draw a secret key from it, for queries that produce random numbers.
 fn open_state<D: DiskMachine>(
     factory: &MachineFactory<OnDisk<D>>,
     directory: &Path,
@@ -227,6 +232,7 @@ impl<D: DiskMachine> Open<D> {
         }
         self.checkpoint = Checkpoint { index: Index(index), fingerprint };
         self.last_applied = Index(index);
+        // The history of changes for watches is not stored, so it begins anew from here.
         self.instance.history.begin_after(Index(index));
         self.observe();
         Ok(())
@@ -297,6 +303,8 @@ impl<D: DiskMachine> Replaceable for Open<D> {
         let mut original = None;
         if factory.rebuilds && directory.can_rebuild().map_err(cannot_set_aside())? {
             let scan = || scan_stored(&directory.state(), cluster, &factory);
+            // The new code may fail or panic on the old files. The rebuild then goes ahead without
+            // a comparison of the records. `true` keeps the panic from being printed.
             let (scanned, _) = catch_panics(true, scan);
             match panic_as_error(scanned) {
                 Ok(scanned) => original = Some(scanned),
@@ -348,7 +356,10 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
 
     fn apply(&mut self, index: Index, entry: &Bytes) -> Result<Bytes, String> {
         self.instance.apply(index, entry).map_err(|stop| match stop {
+            // The entry needs another version of the program.
             Stop::Foreign(reason) => reason,
+            // The application has returned an error. `explain` adds which command has failed, and
+            // what to do; its `false` says that the failure was not a panic.
             Stop::Failed(error) => {
                 let what = format!("apply entry {index}");
                 failed::<D, _>(&what, self.directory.path())(error)
@@ -357,8 +368,9 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
         })?;
         self.last_applied = index;
 
-        // Add this entry to the hash of all replies. The checksum of the sessions covers their
-        // latest replies.
+        // Add this entry's replies to the hash of all replies. Each session keeps its latest
+        // replies, so the checksum of the sessions covers them. The setting is mixed in too, so
+        // that servers also notice if their versions or alarms differ.
         let hash = self.instance.setting().mix_into(self.instance.sessions.checksum());
         self.replies = checksum::mix(self.replies, hash);
         Ok(Bytes::copy_from_slice(self.instance.outcome()))
@@ -389,6 +401,7 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
         self.save(Checkpoint { index, fingerprint: None })?;
         let Instance { state, factory, .. } = &self.instance;
         let scan = || Scan::begin(state, self.instance.setting().version)?.finish();
+        // The scan may take long. `pause_for` tells the server that the machine has not stalled.
         let hash = factory.controls.pause_for(scan);
         if hash.map_err(failed::<D, _>("export a record", self.directory.path()))? != expected {
             return Ok(Rebuild::Differs(index));
@@ -398,8 +411,13 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
     }
 
     fn begin_scan(&mut self, _: Index) -> Result<(), String> {
+        // Drop any earlier scan. `Portable` has just committed the state, so the new scan sees all
+        // applied entries.
         self.scan.take();
         let begin = || Scan::begin(&self.instance.state, self.instance.setting().version);
+
+        // An error or a panic fails only the scan, and `continue_scan` reports it. With `false`, a
+        // panic is also printed as usual.
         let (scan, _) = catch_panics(false, begin);
         self.scan.replace(Some(panic_as_error(scan)));
         Ok(())
@@ -459,9 +477,11 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
         }
 
         let mut marked = self.directory.mark_complete();
-        // Remove the original state of a rebuild once it is no longer needed. A checkpoint has a
-        // fingerprint only if it comes from applying log entries, as opposed to restoring a
-        // snapshot, and the server commits such a checkpoint only after it has verified the replay.
+
+        // After a rebuild, remove the original state, but only once the replay has been verified.
+        // A fingerprint proves that it has: the server holds back the commit of applied log entries
+        // until then, and only such a commit has a fingerprint. The commit that ends the restore of
+        // a snapshot may come earlier, and has none.
         if checkpoint.fingerprint.is_some() {
             marked = marked.and_then(|()| self.directory.drop_previous());
         }
@@ -474,8 +494,9 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
         let records = self.instance.state.export();
         let records = records.map_err(failed::<D, _>("begin an export", &path))?;
 
-        // Some types can be analyzed for compatibility only with the help of real values. The
-        // collector picks such examples from the records as they pass.
+        // To detect an incompatible binary, a node discovers the fields of the record type by
+        // deserializing made-up values. Some types, such as validated IDs, accept only real values.
+        // The collector picks such examples from the records as they pass.
         let examples = &self.instance.factory.controls.examples;
         let mut collector = examples.in_states::<OnDisk<D>>(setting.version);
         let frames = records.map(move |record| {
@@ -491,6 +512,8 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
         Ok(Box::new(Chunks::new(&format::encode(&self.head(), setting), frames)?))
     }
 
+    /// Returns the chunks that a sandbox hashes to compare its servers. They are the ordinary
+    /// export, unless the state machine provides other records for comparisons.
     fn compared_export(&self) -> Result<ExportedChunks, String> {
         let records = self.instance.state.compared_records().map_err(|it| with_causes(&*it))?;
         let Some(records) = records else { return self.export() };

@@ -7,7 +7,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use jangada_files::internal::checksum;
 use jangada_storage::MAX_CHUNK_BYTES;
 
-/// A chunk has at least this many bytes, and about twice as many on average.
+/// A chunk boundary is chosen only after this many bytes. An average chunk has about twice as many.
 const MIN_CHUNK_BYTES: usize = MAX_CHUNK_BYTES / 4;
 /// The size of a frame's length prefix.
 pub(super) const LENGTH_BYTES: usize = size_of::<u32>();
@@ -50,9 +50,11 @@ impl<F: Iterator<Item = Result<Vec<u8>, String>>> Chunks<F> {
         {
             self.add(&frame)?;
 
-            // Cut with a probability of the frame's size divided by `MIN_CHUNK_BYTES`, so that the
-            // average chunk size does not depend on the size of the frames. The frame's checksum
-            // serves as the random number.
+            // Decide whether to cut after this frame. The average chunk size should not depend on
+            // the size of the frames, so the chance of a cut is proportional to the frame's size.
+            // For example, `MIN_CHUNK_BYTES` is 256 KiB, so the chance is 1 in 256 for a frame of
+            // 1 KiB, and 1 in 4 for one of 64 KiB. Either way, a cut comes about every 256 KiB once
+            // the chunk has its minimum size. The frame's checksum serves as the random number.
             let random = (checksum::of(&frame) % MIN_CHUNK_BYTES as u64) as usize;
             let is_boundary = random < LENGTH_BYTES + frame.len();
             self.is_cut = self.pending.len() >= MIN_CHUNK_BYTES && is_boundary;

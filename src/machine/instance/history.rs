@@ -16,7 +16,8 @@ use serde::{Deserialize, Serialize};
 use crate::value;
 use crate::wire::{Item, Items, Message, Outcome};
 
-/// The prefix of the query for a page.
+/// The prefix of the query for a page: the magic byte, the format and the kind of message, as
+/// `wire/mod.rs` defines them.
 const PAGE: [u8; 3] = [0x7f, 1, 5];
 /// The history has two halves. When the newer half reaches this size, the older half is dropped.
 const HALF_BYTES: usize = 8 << 20;
@@ -187,6 +188,7 @@ impl History {
             Some(Ok(Request { machine, from })) if machine == own_name => {
                 let page = value::encode(&self.page(from));
                 let page = page.expect("invariant: postcard writes numbers and bytes");
+                // A query is not logged, so its outcome always has the index 0.
                 Outcome::done(Index(0)).put(outcome);
                 Item::Value(&page).put(outcome);
             }
@@ -259,9 +261,10 @@ impl Half {
 /// Returns the commands that have reached the state machine, each followed by its reply. This
 /// omits:
 ///
-/// - Commands whose result is `Unreadable`. The leader has blanked them out because some server
-///   could not decode them, or an operator has had them skipped.
-/// - Commands without a result. The outcome was full, so the client proposes them in another entry.
+/// - Commands whose result is `Unreadable`. Either the leader has replaced them by a placeholder,
+///   because some server could not decode them, or an operator has told the servers to skip them.
+/// - Commands without a result. The earlier replies had filled the outcome to its size limit, so
+///   these commands were not applied, and the client proposes them in another entry.
 fn executed<'a>(commands: Items<'a>, results: Items<'a>) -> impl Iterator<Item = Content> {
     let bytes_of = |item| match item {
         Item::Value(value) => Some(Bytes::copy_from_slice(value)),

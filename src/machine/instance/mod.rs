@@ -8,6 +8,8 @@
 //!   as a `Skip`, so that the server leaves it out.
 //! - The *setting* is the replicated data that jangada keeps beside the application's state, such
 //!   as the active version, the time and the alarm.
+//! - The *edition*, also part of the setting, is like a second version number. It selects the rules
+//!   by which a state machine that comes with jangada, such as SQLite, applies entries.
 //!
 //! Before a leader logs an entry, it replaces the commands that it cannot decode by a placeholder,
 //! which all servers refuse. So a server that cannot decode a committed command stops: other
@@ -47,6 +49,7 @@ pub(crate) struct Instance<M: AnyMachine> {
     pub(crate) state: M::State,
     pub(crate) sessions: SessionTable,
     pub(crate) factory: MachineFactory<M>,
+    /// The latest applied changes, from which this server answers watches.
     pub(crate) history: History,
     context: Context<M>,
     /// The outcome of the last entry.
@@ -134,6 +137,8 @@ impl<M: AnyMachine> Instance<M> {
             Ok(done) => done?,
             Err(panic) => panic!("{}{}", panic_text(&*panic), self.explain(entry, true)),
         }
+
+        // Tell the server's thread about any new version or alarm, which a leader must act on.
         self.factory.controls.publish(self.context.setting, self.sessions.is_empty());
         Ok(self.calls)
     }
@@ -216,9 +221,12 @@ impl<M: AnyMachine> Instance<M> {
         Ok(())
     }
 
-    /// Makes `Context::index` at least `min_index` from the current entry on, by raising the offset
-    /// that it adds to the log index. After a salvage or the restore of a backup, that keeps the
-    /// application from seeing an index of the earlier cluster again.
+    /// Makes the entry numbers that the application sees jump ahead to at least `min_index`. After
+    /// a salvage or the restore of a backup, that keeps the application from seeing a number of the
+    /// earlier cluster again.
+    ///
+    /// The application sees `Context::index`, which is the log index plus an offset. For example,
+    /// at log index 10, a `min_index` of 1,000 raises the offset to 990.
     #[cold]
     fn renumber(&mut self, min_index: u64) {
         let Context { setting, index, .. } = &mut self.context;
@@ -300,19 +308,23 @@ impl<M: AnyMachine> Instance<M> {
             let before = context.setting;
             context.setting.version = before.version + 1;
             context.refusal = None;
+            // A migration may take long. `pause_for` tells the server that this is no stall.
             let migrated = factory.controls.pause_for(|| M::call_migrate(state, context, factory));
             migrated.map_err(Stop::Failed)?;
 
             // If the application has called `refuse_migration`, go back to the previous setting.
             if let Some(reason) = context.refusal.take() {
                 context.setting = before;
-                // If the very first migration was refused, the entry has changed nothing. Record it
-                // as a skip, so that it changes nothing when another binary replays the log either.
-                // An earlier binary would lack the migration, and in a later binary the migration
-                // might succeed.
+
+                // If the first migration of this entry was refused, the entry has changed nothing.
+                // The same must be true when another binary replays the log. But an earlier binary
+                // would lack the migration, and in a later binary the migration might succeed. So
+                // record a skip, which makes every replay leave the migration out.
                 if before.version == initial_version {
                     factory.controls.skips.add(&[Skip::new(context.index, MIGRATION_PLACE, entry)]);
                 }
+
+                // A refused migration is encoded as `NotUnderstood`, followed by the reason.
                 Outcome::NotUnderstood.put(&mut self.outcome);
                 let text =
                     format!("the migration to version {} failed: {reason}", before.version + 1);

@@ -21,8 +21,8 @@ use crate::wire::{self, Item, Message, Outcome};
 const MAX_TEXT: usize = 1000;
 
 impl<M: AnyMachine> Instance<M> {
-    /// Answers a query of the application, or a watch's request for a page of the history. Returns
-    /// the encoded outcome.
+    /// Answers a query of the application, or a watch's request for a page of the history, which is
+    /// this server's record of its latest changes. Returns the encoded outcome.
     pub(crate) fn query(&self, query: &[u8]) -> Bytes {
         let mut outcome = Vec::new();
         match Message::parse(query) {
@@ -41,6 +41,7 @@ impl<M: AnyMachine> Instance<M> {
                 });
             }
             Some(Message::Query { .. }) => Outcome::WrongMachine.put(&mut outcome),
+            // Anything else is a request for a page, or is refused as not understood.
             _ => self.history.answer(M::NAME, query, &mut outcome),
         }
         outcome.into()
@@ -84,6 +85,7 @@ fn decode_query<M: AnyMachine>(item: Item<'_>) -> Option<M::Query> {
 /// round trip through its encoding. If it does not, a failure with the reason is appended instead.
 fn put_answer<M: AnyMachine>(answer: &M::Answer, is_checked: bool, outcome: &mut Vec<u8>) {
     if is_checked && let Err(reason) = encode_checked(answer) {
+        // Here `TooLarge` says nothing about size. It is the code for `Error::ResultLost`.
         put_failure(&reason, Some(Item::TooLarge), outcome);
     } else {
         wire::put_result(answer, outcome);
@@ -94,9 +96,12 @@ fn put_answer<M: AnyMachine>(answer: &M::Answer, is_checked: bool, outcome: &mut
 /// that function fails or panics, the outcome describes the failure instead.
 fn outcome_of(append_answer: impl FnOnce(&mut Vec<u8>) -> DiskResult) -> Bytes {
     let mut outcome = Vec::with_capacity(32);
+    // A query is not logged, so its outcome always has the index 0.
     Outcome::done(Index(0)).put(&mut outcome);
     let header_length = outcome.len();
 
+    // The code tells the client the kind of failure: `Unreadable` stands for an error that the
+    // application has returned, and no code stands for a panic.
     let (text, code) = match catch_unwind(AssertUnwindSafe(|| append_answer(&mut outcome))) {
         Ok(Ok(())) => return outcome.into(),
         Ok(Err(error)) => (with_causes(&*error), Some(Item::Unreadable)),

@@ -32,6 +32,8 @@ pub trait AnyMachine: Sealed + Sized + 'static {
     const CHECKS_TYPES: bool;
     #[doc(hidden)]
     const IS_ON_DISK: bool;
+    /// The newest edition that this binary supports. An edition selects the rules by which a state
+    /// machine that comes with jangada, such as SQLite, applies entries.
     #[doc(hidden)]
     const EDITION: u32 = 1;
 
@@ -55,8 +57,8 @@ pub trait AnyMachine: Sealed + Sized + 'static {
     fn opener(factory: MachineFactory<Self>) -> Arc<dyn MachineOpener>;
 
     /// Returns the shape (the fields and variants) of the stored type: the state, or a record if
-    /// the state is on disk. `examples` are encoded real values, for types that reject made-up
-    /// ones.
+    /// the state is on disk. The shape is discovered by deserializing made-up values. `examples`
+    /// are encoded real values, for the types that reject made-up ones.
     #[doc(hidden)]
     fn stored_shape(examples: &[Vec<u8>]) -> Shape;
 

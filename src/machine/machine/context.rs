@@ -38,8 +38,9 @@ pub(crate) struct Setting {
     /// formats lack it. Format 3 and later store it separately, after the fields above.
     #[serde(skip)]
     pub(crate) offset: u64,
-    /// The active [edition](crate::DiskMachine::EDITION). serde skips it too: only snapshot format
-    /// 4 stores it, after the offset.
+    /// The active [edition](crate::DiskMachine::EDITION), which selects the rules by which a state
+    /// machine such as SQLite applies entries. serde skips it too: only snapshot format 4 stores
+    /// it, after the offset.
     #[serde(skip, default = "first_edition")]
     pub(crate) edition: u32,
 }
@@ -57,9 +58,11 @@ pub fn active_edition<M>(context: &Context<M>) -> u32 {
 /// cluster is salvaged, at the time `since_epoch`. It is that time in milliseconds, multiplied by
 /// 1,024.
 ///
-/// The result exceeds every index of the earlier cluster, even of its lost entries, provided that
-/// that cluster logged fewer than 1,024 entries per millisecond. The result stays below
-/// 2<sup>53</sup>, and so fits exactly into an `f64`, until the year 2248.
+/// The new cluster must not repeat a number that the earlier cluster has used, even for an entry
+/// that is now lost. The clock provides such a number: the result grows by 1,024 per millisecond,
+/// so it stays ahead of any cluster that logs fewer entries per millisecond than that.
+///
+/// The result stays below 2<sup>53</sup>, and so fits exactly into an `f64`, until the year 2248.
 pub(crate) fn index_at(since_epoch: Duration) -> u64 {
     // Cap the time, so that the shift cannot overflow.
     milliseconds(since_epoch).min(1 << 50) << 10

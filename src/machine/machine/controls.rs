@@ -7,6 +7,9 @@
 //! application's state machine. The *edition* plays the same role for a state machine that comes
 //! with jangada, such as SQLite. A binary supports each up to some maximum, and the log determines
 //! which one is active.
+//!
+//! After an upgrade, the *earlier binary* is the program that the cluster ran before this one. Some
+//! servers may still run it, or roll back to it, so the log must stay readable for that binary too.
 
 use std::panic::catch_unwind;
 use std::sync::atomic::Ordering::Relaxed;
@@ -61,15 +64,17 @@ pub struct Controls {
     /// The version of an earlier binary that has run in the cluster, and the shape (the fields and
     /// variants) of its command type.
     earlier: Mutex<Option<(u32, Shape)>>,
-    /// Whether a node still runs the earlier binary, even if that has the same version.
+    /// Whether a node still runs the earlier binary. The active version alone cannot tell that,
+    /// because both binaries may have the same version.
     is_earlier_running: AtomicBool,
-    /// Whether the state machine is inside `pause_for`.
+    /// Whether the state machine is busy with work on its whole state, and so must not count as
+    /// stalled. `pause_for` sets this.
     is_pausing: AtomicBool,
     /// When the commit to disk that is in progress began.
     commit_began: Mutex<Option<Instant>>,
-    /// After a salvage, `Context::index` must jump ahead, so that it does not repeat the indexes of
-    /// lost entries. While that jump is pending, this is the first log index after the salvage.
-    /// Otherwise it is 0.
+    /// `Context::index` is the entry number that the application sees. After a salvage it must jump
+    /// ahead, so that it does not repeat the numbers of lost entries. While that jump is pending,
+    /// this is the first log index after the salvage. Otherwise it is 0.
     renumbers_from: AtomicU64,
     /// Whether some answers fail a round trip through their encoding, so that each must be checked.
     pub(crate) checks_answers: bool,
@@ -113,8 +118,8 @@ impl Controls {
         self.version.load(Relaxed)
     }
 
-    /// Returns the active version or, if the cluster has had no session yet, the version at which
-    /// it will begin.
+    /// Returns the active version. A new cluster has none until its first client session is opened,
+    /// so until then this returns the version at which the cluster will begin.
     pub fn effective_version(&self) -> u32 {
         if !self.is_new.load(Relaxed) {
             return self.version();
@@ -165,9 +170,9 @@ impl Controls {
         self.renumbers_from.load(Relaxed) > 0
     }
 
-    /// Records that the entry at `index` has made `Context::index` jump, which fulfils the request
-    /// of `renumber_after`. An entry from before the salvage does not fulfil it: that is an older
-    /// jump that is being replayed.
+    /// Records that the entry at `index` has made `Context::index` jump, so that no jump is pending
+    /// any more. An entry from before the salvage does not count: it is an older jump that the
+    /// server is merely replaying.
     pub(crate) fn note_renumbered(&self, index: Index) {
         if index.0 >= self.renumbers_from.load(Relaxed) {
             self.renumbers_from.store(0, Relaxed);
@@ -217,9 +222,9 @@ impl Controls {
             self.version() < self.newest_version || self.is_earlier_running.load(Relaxed);
         let earlier_guard = may_run_earlier.then(|| lock(&self.earlier));
         let earlier = earlier_guard.as_deref().and_then(Option::as_ref);
-        // Ignore the earlier binary once the version was raised above its own. The comparison is
-        // `<=`, because a leader that has not replayed its log yet may see a lower version than the
-        // active one.
+        // Once the active version is above that of the earlier binary, that binary can no longer
+        // run, so ignore it. The test is `<=` rather than `==`, because a leader that has not
+        // replayed its log yet may see a lower version than the active one.
         let earlier = earlier.filter(|(version, _)| self.version() <= *version);
 
         // A command is readable if this binary can decode it, and the earlier binary knows all the
@@ -236,14 +241,15 @@ impl Controls {
             _ if wire::time_of(entry).is_some() || wire::split_index(entry).is_some() => {
                 Some(Bytes::new())
             }
-            // A tick is an entry without commands. It may raise the edition, up to the newest one
-            // that this binary supports.
+            // A tick is an entry without commands, which may raise the edition. Blank it out if
+            // this binary does not support that edition.
             Message::Tick if wire::edition_of(entry) > Some(self.newest_edition) => {
                 Some(Bytes::new())
             }
             Message::Tick => None,
             // No other message from a client may name an edition.
             _ if wire::edition_of(entry).is_some() => Some(Bytes::new()),
+            // Blank out only the unreadable commands of a request, and keep the others.
             Message::Request { session, serial, commands }
                 if !commands.into_iter().all(is_readable) =>
             {
@@ -252,8 +258,9 @@ impl Controls {
                 Some(wire::request(session, serial, items))
             }
             // The entry that opens a cluster's first session sets the initial version and edition.
-            // The version is that of the first binary that has run in the cluster. Both are 1 by
-            // default, and are then left out of the entry.
+            // The version is that of the first binary that has run in the cluster, and
+            // `wire::found` builds an `Open` entry that carries it. A version or an edition of 1 is
+            // the default, and is left out of the entry.
             Message::Open { machine, bootstraps_at: None } if self.is_new.load(Relaxed) => {
                 let version = earlier.map_or(self.newest_version, |(version, _)| *version);
                 let entry = if version > 1 { wire::found(machine, version) } else { entry.clone() };
@@ -262,6 +269,7 @@ impl Controls {
             }
             // Only the leader may choose the initial version.
             Message::Open { bootstraps_at: Some(_), .. } => Some(Bytes::new()),
+            // The version cannot be raised beyond the one that this binary supports.
             Message::Raise(version) if version > self.newest_version => Some(Bytes::new()),
             _ => None,
         }
@@ -269,9 +277,14 @@ impl Controls {
 
     /// Returns whether the leader must add its time to this message.
     ///
-    /// A binary of release 0.1.0 (2026-12-26) cannot read an entry with a time. So if an upgrade
-    /// makes the state machine of an existing cluster use time, the leader adds times only from the
-    /// entry that raises the version on, when a rollback is no longer possible.
+    /// A binary of release 0.1.0 (2026-12-26) cannot read an entry with a time, so a time in the
+    /// log would prevent a rollback to such a binary. Even for a state machine that uses time, the
+    /// leader therefore adds times only if one of these is true:
+    ///
+    /// - The log already has times.
+    /// - The cluster is new.
+    /// - This binary's own version is already active.
+    /// - The message raises the version, after which no rollback is possible anyway.
     fn needs_time(&self, message: Message<'_>) -> bool {
         if !self.uses_time {
             return false;
@@ -311,9 +324,9 @@ impl MachineControls for Controls {
 
     /// Returns the time at which the leader must propose an entry by itself, and that entry.
     fn alarm(&self) -> Option<(Timestamp, Bytes)> {
-        // After a salvage, ask for an entry at once, with a time in the past. `rewrite` adds the
-        // jump of `Context::index` to that entry, and the jump must be logged before another server
-        // can become the leader.
+        // After a salvage, the jump of `Context::index` must be logged before another server can
+        // become the leader. So ask for a tick at time 0, which is due at once. `rewrite` then adds
+        // the jump to that tick.
         if self.is_renumbering() {
             return Some((Timestamp::from_nanos(0), wire::TICK));
         }

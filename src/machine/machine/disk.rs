@@ -45,8 +45,9 @@ pub type Records<R> = Box<dyn Iterator<Item = DiskResult<R>>>;
 /// differs from the majority stops, and rebuilds its state when it restarts.
 ///
 /// In a sandbox or a simulation, the state machine runs on the sandbox's thread, in a temporary
-/// directory that survives a crash of its server and is lost with its disk. In such runs, exports
-/// are compared, too: between servers, and before and after each restart and import.
+/// directory. That directory survives a simulated crash of the server, but not the loss of the
+/// server's disk. Such runs also compare exports: between servers, and before and after each
+/// restart and import.
 pub trait DiskMachine: Sized + 'static {
     /// The name that identifies this state machine. See [`Machine::NAME`](crate::Machine::NAME).
     const NAME: &'static str;

@@ -3,6 +3,10 @@
 //! A *shape* describes the fields and variants of a type, and to *trace* a type is to discover its
 //! shape through serde. A node stores the shapes of its state machine, so that it can refuse a
 //! later binary whose types would misread the stored data.
+//!
+//! Tracing sometimes has to supply a value, which it makes up. If a type rejects all made-up
+//! values, as a validated ID may, tracing needs an *example*: a real value from a command or a
+//! snapshot. A shape that was not traced is *unknown*, and counts as compatible with any other.
 
 use std::any::TypeId;
 use std::collections::BTreeMap;
@@ -65,7 +69,8 @@ impl Shapes {
     pub fn check_read_by<M: AnyMachine>(&self, version: u32) -> Result<(), String> {
         self.check_state_read_by::<M>(version)?;
 
-        // Each row has this binary's shape, the earlier binary's shape, and the name for an error.
+        // Check the *messages*: the four types that travel between clients and servers. Each row
+        // has this binary's shape, the earlier binary's shape, and the name for an error.
         let messages = [
             (Shape::within::<M, M::Command>(&self.examples), &self.command, "the command"),
             (Shape::within::<M, M::Reply>(&self.examples), &self.reply, "the reply"),

@@ -29,12 +29,15 @@ pub(crate) fn export<M: Machine>(machine: &Replicated<M>) -> Result<ExportedChun
     let version = machine.instance.setting().version;
     let controls = factory.controls.clone();
     let arguments = factory.arguments.clone();
-    // Some types can be analyzed for compatibility only with the help of real values. Pick such
-    // examples from the encoded state.
+
+    // To detect an incompatible binary, a node discovers the fields of the state's type by
+    // deserializing made-up values. Some types, such as validated IDs, accept only real values.
+    // Pick such examples from the encoded state.
     let collect_examples =
         move |state: &[u8]| controls.examples.in_states::<M>(version).look_at(state);
 
-    // If the state can be cloned, all the work happens on another thread.
+    // If the state can be cloned, all further work happens on another thread. Cloning may take
+    // long, so `pause_for` tells the server that the state machine has not stalled.
     if let Some(cloner) = factory.arguments.cloner {
         let clone = factory.controls.pause_for(|| cloner(&machine.instance.state));
         let encode = machine.encoder();
@@ -70,8 +73,9 @@ fn hash_of<M: Machine>(state: &M, version: u32) -> u64 {
     as_of(version, || state.state_hash()).value()
 }
 
-/// Decodes an encoded state, and checks that the result has the `expected` hash. A node verifies
-/// the hash of its restored state at its next start, and would fail then.
+/// Decodes an encoded state, and checks that the result has the `expected` hash. Without this
+/// check, a mismatch would surface only at the node's next start, which verifies the hash of the
+/// restored state and would fail.
 fn check_round_trip<M: Machine>(
     state: &[u8],
     version: u32,
@@ -80,6 +84,7 @@ fn check_round_trip<M: Machine>(
 ) -> Result<(), String> {
     let mut copy = read_back::<M>(state, version)?;
     let has_hash = |copy: &M| {
+        // A panic counts as a mismatch, and `true` keeps it from being printed.
         let (hash, _) = catch_panics(true, || hash_of(copy, version));
         hash == Some(expected)
     };
@@ -102,8 +107,10 @@ fn check_round_trip<M: Machine>(
 }
 
 /// Runs `work` on another thread. The returned iterator yields empty chunks until the work has
-/// ended, and then the chunks of the resulting snapshot, if there is one. Without a `spawner`, the
-/// work runs when the first chunk is requested.
+/// ended, and then the chunks of the resulting snapshot, if there is one.
+///
+/// `spawner` is the function that starts the thread. If it is `None`, the work runs on the reader's
+/// thread instead, when the first chunk is requested.
 fn in_background(
     spawner: Option<Spawner>,
     work: impl FnOnce() -> Result<Option<Snapshot>, String> + Send + 'static,
@@ -128,6 +135,7 @@ fn in_background(
                 }
                 return Some(Ok(Bytes::new()));
             }
+            // The job has ended: `work` has succeeded, has failed, or has panicked.
             Ok(Ok(Ok(snapshot))) => finished_snapshot = snapshot,
             Ok(Ok(Err(reason))) => return Some(Err(reason)),
             Ok(Err(panic)) => return Some(Err(panic_text(&*panic))),

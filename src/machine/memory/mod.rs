@@ -3,8 +3,9 @@
 //! entries; this module adds snapshots, and the hashes by which servers compare their states.
 //!
 //! Hashing the whole state is expensive, so it is repeated only after a number of commands that
-//! grows with the size of the state. The *running hash* is available after every entry: it combines
-//! the latest hash of the state with the sessions, which cover the latest replies.
+//! grows with the size of the state. The cheap *running hash* is available after every entry. It
+//! combines the latest hash of the state with a checksum of the client sessions. Each session keeps
+//! its latest replies, so a reply that differs between servers changes the running hash at once.
 
 mod export;
 pub(crate) mod threaded;
@@ -66,15 +67,21 @@ impl<M: Machine> Replicated<M> {
         let previous_version = self.instance.setting().version;
         // `calls` counts the commands, wakes and migrations that the application's code has run.
         let calls = self.instance.apply(index, entry).map_err(|stop| match stop {
+            // The entry needs another version of the program.
             Stop::Foreign(reason) => reason,
+            // The application has returned an error. `explain` adds which call has failed, and what
+            // to do; its `false` says that the failure was not a panic.
             Stop::Failed(error) => format!("{error}{}", self.instance.explain(entry, false)),
         })?;
 
         if self.instance.setting().version != previous_version {
-            // Only a bootstrap changes the version without calling a migration.
+            // A new cluster is at version 1 until its first session sets the initial version. Only
+            // that step, the bootstrap, changes the version without calling a migration.
             let is_bootstrap = previous_version == 1 && calls == 0;
             self.begin_version(is_bootstrap);
         }
+
+        // Hash the state again if that is due. Otherwise the calls have made the hash outdated.
         if calls > 0 {
             self.is_hash_current = self.hash.advance(calls, || hash_of(&self.instance));
         }
@@ -92,8 +99,9 @@ impl<M: Machine> Replicated<M> {
 
         if is_bootstrap {
             // Create the initial state again. This server may have restored it from a snapshot that
-            // was taken before the bootstrap, at version 1, and such a snapshot lacks the initial
-            // values of the `Since` fields.
+            // was taken before the bootstrap, at version 1. Such a snapshot omits the fields that
+            // later versions have added (the `Since` fields), so they have lost their initial
+            // values.
             self.instance.state = initial_state(&self.instance.factory);
         }
     }
@@ -143,10 +151,13 @@ impl<M: Machine> Replicated<M> {
 }
 
 fn initial_state<M: Machine>(factory: &MachineFactory<M>) -> M {
+    // The path is empty, because a state in memory has no directory.
     let state = factory.make(Path::new(""), || Ok(M::default()));
     state.expect("invariant: a state in memory is made without an error")
 }
 
+/// Hashes the whole state, with the fields that the active version stores. That may take long, so
+/// `pause_for` tells the server that the state machine has not stalled.
 fn hash_of<M: Machine>(instance: &Instance<M>) -> StateHash {
     let hash = || as_of(instance.setting().version, || instance.state.state_hash());
     instance.factory.controls.pause_for(hash)
@@ -351,6 +362,7 @@ impl<M: Machine> AnyMachine for M {
         context: &mut Context<M>,
         factory: &MachineFactory<M>,
     ) -> DiskResult {
+        // The context already has the new version, but the state is still of the previous one.
         *state = factory.set_up(memory::as_stored(state, context.version() - 1)?);
         state.migrate(context);
         // A refused migration leaves the previous version active.

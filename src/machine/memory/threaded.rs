@@ -58,6 +58,7 @@ impl<M: Machine> Replaceable for Open<M> {
         let factory = self.machine.instance.factory.clone();
         // Free the old state before the new one is created.
         drop(self);
+        // `open` ignores the directory and the cluster's ID.
         Self::open(Path::new(""), Uuid::nil(), factory)
     }
 
@@ -73,6 +74,7 @@ impl<M: Machine> Replaceable for Open<M> {
 
 impl<M: Machine> OpenMachine for Open<M> {
     fn checkpoint(&self) -> Checkpoint {
+        // Nothing is stored, so report that no entry has been applied.
         Checkpoint::default()
     }
 

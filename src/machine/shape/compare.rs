@@ -5,6 +5,10 @@
 //! Two shapes are compatible if they differ only in the names of types, in aliases, and in variants
 //! at the end of an enum. An added variant is safe because a reader that lacks it cannot misread
 //! it: decoding simply fails.
+//!
+//! The fields of a state may also change with the state machine's version. A field of the type
+//! `Since<N, _>` is stored only from version N on, and one of the type `Before<N, _>` only below
+//! it.
 
 use std::collections::BTreeSet;
 
@@ -143,8 +147,9 @@ impl Comparison<'_> {
                 check_variants(new, old, &owner)?;
                 self.members(new, old, "variant", &owner)
             }
-            // A newtype becomes a tuple when it gains a `Since` field. So a tuple with one stored
-            // element is compared as that element.
+            // A newtype becomes a tuple when it gains a `Since` field, as `Id(u64)` becomes
+            // `Id(u64, Since<2, u8>)`. In version 1, both store only the `u64`. So a tuple with one
+            // stored element is compared as that element.
             (Part::Tuple(new), _) if stored(new).count() == 1 => {
                 stored(new).try_for_each(|(_, new)| self.parts(new, old, place))
             }
@@ -203,6 +208,8 @@ fn check_fields(new: &[Member], old: &[Member], owner: &str) -> Result<(), Diffe
         (.., Some((new, old))) => {
             (Kind::Moved, format!("{owner} has the field {} where {} was", new.name(), old.name()))
         }
+        // All names match. The counts can still differ, if the aliases of one field match several
+        // fields of the other struct.
         _ if new.len() == old.len() => return Ok(()),
         _ => (Kind::Changed, format!("{owner} had {} fields, and has {}", old.len(), new.len())),
     };

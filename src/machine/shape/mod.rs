@@ -18,10 +18,12 @@
 //! The comparison has limits:
 //!
 //! - It misses a swap of two tuple elements of the same type, because they have no names.
-//! - Tracing makes a `Deserialize` fail, and one that unwraps its errors then panics. So a binary
-//!   with `panic = "abort"` is traced only if it sets `CHECKS_TYPES`. Even then, only derived and
-//!   standard types are given values, so a tuple element that follows any other type is not
-//!   compared.
+//! - Tracing makes a `Deserialize` fail on purpose. A hand-written one that unwraps its errors then
+//!   panics, which ends a binary that was built with `panic = "abort"`. So such a binary is traced
+//!   only if its state machine's `CHECKS_TYPES` is `true`.
+//! - Even then, such a binary gives made-up values only to derived and standard types, which do not
+//!   panic. Tracing reaches a tuple element only by supplying the elements before it. So in
+//!   `(Id, Role)`, if `Id` has a hand-written `Deserialize`, `Role` is not compared.
 //! - The shapes in the backup of a `DiskMachine` are traced with only the real values that were
 //!   collected before the backup began, so they may have unknown parts. Taking a snapshot before
 //!   the first backup collects those values.

@@ -16,14 +16,14 @@ use serde::de::DeserializeOwned;
 use super::sample::{Dice, Sample};
 use crate::value::{NOT_SELF_DESCRIBING, encode, encode_checked};
 
-/// How many values are attempted with all fields, and then again with some fields at their
-/// defaults.
+/// How many values are attempted in each of two rounds. The first round fills in all fields, and
+/// the second leaves some fields at their defaults.
 const ATTEMPTS: usize = 1000;
 /// When a type rejects a made-up value, the next attempt varies that value. After this many
 /// rejections in a row, the next attempt starts from scratch instead.
 const MAX_REFUSALS: usize = 200;
-/// The numbers that are tried in addition to those from -1 to 255. None is huge, because a type may
-/// allocate that many elements.
+/// Numbers that a field may well have as its default. They are tried in addition to all numbers
+/// from -1 to 255. None is huge, because a type may allocate that many elements.
 const COMMON: [i64; 14] =
     [256, 300, 443, 500, 512, 600, 1000, 1024, 3600, 4096, 8080, 10_000, 65_535, 86_400];
 /// How many values are attempted for each of those numbers.
@@ -59,11 +59,13 @@ fn check_values<T: Serialize + DeserializeOwned>(
         let attempt = || {
             let value = Sample::rolled(dice).give_to(PhantomData::<T>).ok()?;
             // A made-up value may break an invariant on which a hand-written `Serialize` relies. So
-            // a failure to encode it is not the type's fault, unless the type needs a
-            // self-describing format.
+            // a failure to encode it is not the type's fault, and the value is discarded. The
+            // exception is a type that needs a self-describing format such as JSON, as
+            // `#[serde(flatten)]` does. postcard can store no value of such a type.
             let is_invalid = encode(&value).is_err_and(|reason| reason != NOT_SELF_DESCRIBING);
             (!is_invalid).then(|| encode_checked(&value))
         };
+        // `attempted` is `None` after a panic, which `true` keeps from being printed.
         let (attempted, _) = catch_panics(true, attempt);
         let is_accepted = match attempted {
             Some(Some(Ok(_))) => true,
@@ -72,8 +74,9 @@ fn check_values<T: Serialize + DeserializeOwned>(
             Some(None) | None => false,
         };
 
-        // Fail if a part of the type has asked for a self-describing format. The message names that
-        // part, unless the part is `T` itself or a helper type that serde's derive has generated.
+        // Fail if a part of the type has asked for a self-describing format. `owner` is the struct
+        // or enum that contains that part, if there is one. The message also names the part, unless
+        // it is `T` itself or a helper of serde's derive, whose name begins with `__`.
         if let Some((owner, part)) = dice.self_describing.get() {
             let owner = if owner.is_empty() { type_name::<T>() } else { owner };
             let is_named = !part.contains("::__") && part != type_name::<T>();

@@ -53,8 +53,8 @@ pub(super) struct Dice {
     count: Cell<u64>,
     /// Whether some fields of structs are left out, so that they get their `#[serde(default)]`.
     pub(super) omits_fields: Cell<bool>,
-    /// A number that half of all generated numbers are equal to, if it is set. All other generated
-    /// numbers are 0 or 1.
+    /// A value to favor for the numeric fields of a sample. If it is set, about half of those
+    /// fields get it. All other numeric fields get 0 or 1.
     pub(super) favorite: Cell<Option<i64>>,
     /// Set when a type asks for a self-describing format: the name of the struct or enum that
     /// contains the type, and the name of the type.
@@ -144,9 +144,12 @@ impl<'a> Sample<'a> {
         seed.deserialize(Self { receiver: type_name::<T::Value>(), ..self })
     }
 
-    /// Returns the visitor, or an error if the sample is cautious and hand-written code would see
-    /// the value. Hand-written code sees it if the visitor itself is hand-written, or if the
-    /// visitor's value is converted to another type afterwards, as with `#[serde(try_from)]`.
+    /// Decides whether `visitor` may be given a value. Returns the visitor if so, and an error if
+    /// the sample is cautious and hand-written code would see the value. That happens in two cases:
+    ///
+    /// - The visitor itself is hand-written, rather than serde's own or derived.
+    /// - The visitor's result is converted afterwards, as with `#[serde(try_from)]`. The visitor
+    ///   then produces another type than `receiver`, the type that is being deserialized.
     fn admit<'de, V: Visitor<'de>>(self, visitor: V) -> Result<V, Error> {
         let name = type_name::<V>();
         let is_from_serde = name.trim_start_matches('<').starts_with("serde_core::de::impls::");
@@ -188,8 +191,8 @@ macro_rules! constant {
     )*};
 }
 
-// Implements the methods of `Deserializer` for integers. Of the fixed samples, number 1 produces 0,
-// and all others produce 1.
+// Implements the methods of `Deserializer` for integers. Without dice, an integer is 1, except that
+// it is 0 in the sample whose `number` is 1. So a type that rejects one value is offered the other.
 macro_rules! integers {
     ($($method:ident),*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -213,8 +216,9 @@ impl<'de> Deserializer<'de> for Sample<'_> {
     serde::forward_to_deserialize_any!(identifier ignored_any);
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        // Only a self-describing format supports this method. Tracing just needs some value, but
-        // the check of round trips, which has dice, must report the type.
+        // Only a self-describing format, such as JSON, supports this method; postcard does not.
+        // Without dice, the sample serves tracing, which just needs some value. With dice, it
+        // serves the check of round trips, which must report the type that has called this method.
         let Some(dice) = self.dice else { return self.deserialize_u8(visitor) };
         dice.self_describing.set(Some((self.owner, self.receiver)));
         Err(Error::custom("postcard is not self-describing"))

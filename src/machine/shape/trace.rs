@@ -8,9 +8,12 @@
 //! path. For example, in `struct Job { id: u64, tags: Vec<String> }`, the path `[]` finds a struct
 //! with two fields, `[1]` finds a list, and `[1, 0]` finds a string.
 //!
-//! So no value has to be completed, and a field that validates its input, such as a date, does not
-//! hide the fields after it. Only in a tuple must a probe supply the elements before its target. It
-//! tries made-up *samples* for them, and then *examples*, which are real encoded values.
+//! A probe never has to build a whole value, because it selects a struct's field by name. So a
+//! field that validates its input, such as a date, does not hide the fields after it.
+//!
+//! Tuples are the exception, because their elements are read in order. To reach `Role` in
+//! `(Id, Role)`, a probe must first *supply* a value that `Id` accepts. It tries made-up *samples*,
+//! and then *examples*, which are real encoded values.
 
 use std::any::type_name;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -50,14 +53,13 @@ enum Found {
 struct Notes {
     /// What is at the end of the path, or `None` if the probe did not get there.
     found: Option<Found>,
-    /// The name of the struct or enum that was found, and the type name of its visitor, which is
-    /// unique to that struct or enum.
+    /// The name of the struct or enum that was found, and the type name of its serde visitor. Two
+    /// types may have the same name, so the tracer tells them apart by their visitors.
     named: Option<(&'static str, &'static str)>,
     /// An ID of the last field or variant on the path. The name and all aliases of one field or
     /// variant give the same ID.
     member: Option<u64>,
-    /// How many values the type has accepted, of those that the probe has supplied for the tuple
-    /// elements before its target.
+    /// How many of the tuple elements that the probe has supplied were accepted.
     accepted: usize,
     /// Whether the type has rejected the value that was supplied after the accepted ones.
     is_refused: bool,
@@ -81,8 +83,10 @@ impl Shape {
         Self::traced::<T>(examples, cfg!(panic = "abort"))
     }
 
-    /// Traces a type. If `is_cautious`, hand-written code gets no sample, because it might panic.
-    /// Examples are not used then either, because an example may be of another type.
+    /// Traces a type. `is_cautious` is for a binary in which a panic aborts the process. A
+    /// hand-written `Deserialize` then gets no sample, because it might panic on it. Examples are
+    /// not used either: they are untyped bytes, so one may be offered to a type that it does not
+    /// belong to.
     pub(super) fn traced<T: DeserializeOwned>(examples: &[Vec<u8>], is_cautious: bool) -> Self {
         let examples = if is_cautious { &[] } else { examples };
         let deserialize = |probe: Probe<'_>| drop(T::deserialize(probe));
@@ -104,13 +108,15 @@ impl Tracer<'_> {
         loop {
             let mut notes = Notes::default();
             let probe = Probe { path, choices: &choices, examples, is_cautious, notes: &mut notes };
-            // A type that unwraps its errors may panic on a sample.
+            // A type that unwraps its errors may panic on a sample. That is expected, so `true`
+            // keeps the panic from being printed.
             catch_panics(true, || (self.deserialize)(probe));
             if !notes.is_refused {
                 return notes;
             }
 
-            // Keep the choices that were accepted, and advance the one that was rejected.
+            // Keep the choices that were accepted, and advance the one that was rejected. For
+            // example, if two elements were accepted, the rejected one is at position 2.
             let rejected = notes.accepted;
             choices.resize(rejected + 1, 0);
             choices[rejected] += 1;
@@ -189,8 +195,9 @@ impl Tracer<'_> {
 /// A deserializer that follows a path. Each step is the index of a field, a variant or an element.
 struct Probe<'a> {
     path: &'a [usize],
-    /// What to supply for each element that precedes a step. A value below `SAMPLES` is the number
-    /// of a sample, and a higher one selects an example.
+    /// Which value to try for each tuple element that the probe must supply on its way, in order. A
+    /// choice below `SAMPLES` is the number of a sample, and the following ones select the
+    /// examples. An element beyond the end of this list gets sample 0.
     choices: &'a [usize],
     examples: &'a [Vec<u8>],
     is_cautious: bool,
@@ -377,8 +384,9 @@ impl<'de> de::VariantAccess<'de> for Probe<'de> {
     }
 }
 
-/// Supplies values for the first `before` elements, or for a map's key, and then passes the probe
-/// on.
+/// Leads a probe to one element of a list, a tuple or a map entry. It supplies values for the
+/// elements before that target, and then deserializes the target from the probe. A map entry counts
+/// as two elements: its key and its value.
 struct Elements<'a> {
     /// How many elements remain to be supplied. In a map, 0 selects the key, and 1 the value.
     before: usize,

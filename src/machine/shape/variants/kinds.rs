@@ -2,9 +2,13 @@
 //! This module finds the kind of an encoded value, and lists all kinds of a type. It works from the
 //! type's `Shape`, which describes its fields and variants as a tree of *parts*.
 //!
-//! The kind of a value is its variant, followed by the kind of its content if that is an enum, an
-//! option or a `bool`. If the whole command or reply is a struct or a tuple, it has the kind of its
-//! first field that is an enum. The kind of any other value is empty.
+//! The kind of a value depends on its type:
+//!
+//! - For an enum, an option or a `bool`, it is the variant, such as `Ack`, `None` or `true`. If the
+//!   variant's content has one of these types too, its kind is appended, as in `Ok(Some(true))`.
+//! - If the whole command or reply is a struct or a tuple, it has the kind of its first field that
+//!   is an enum.
+//! - The kind of any other value is empty.
 
 use std::collections::BTreeSet;
 

@@ -4,8 +4,10 @@
 //!
 //! - With the shape of an older binary, it shows whether the value has an enum variant that the
 //!   older binary could not read.
-//! - A shape has an unknown part where the analysis of the type could not get past a tuple element,
-//!   for lack of a valid value. The walk extracts such an element from a real value.
+//! - It finds the real values that are needed to complete a shape. To discover the shape of `Role`
+//!   in `(Id, Role)`, the tracer (`trace.rs`) must first supply a valid `Id`. If it cannot make one
+//!   up, `Role` stays unknown. A walk through a real tuple then extracts the bytes of its `Id`, for
+//!   the tracer's next attempt.
 
 mod kinds;
 
@@ -105,8 +107,10 @@ fn number(bytes: &mut &[u8]) -> Result<usize, End> {
 }
 
 /// Reads the length of a collection, capped at the number of remaining bytes so that a huge length
-/// cannot cause a huge loop. The cap hides no variant: a valid value has more elements than bytes
-/// only if each element is encoded in zero bytes, like `()`.
+/// cannot cause a huge loop.
+///
+/// The cap cannot make a walk miss a variant. It shortens a valid collection only if the elements
+/// take up no bytes, as in a `Vec<()>`, and such elements contain no variant.
 fn count(bytes: &mut &[u8]) -> Result<usize, End> {
     Ok(number(bytes)?.min(bytes.len()))
 }
