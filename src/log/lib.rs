@@ -3,7 +3,11 @@
 //! By default, a record's target is its module path, which begins with a crate name, as in
 //! `jangada_net::peers`. Operators and applications filter by the paths of the `jangada` package
 //! instead, as in `jangada::net=debug`. The other crates therefore depend on this crate under the
-//! name `log`. Its macros translate the path, whichever logger is installed.
+//! name `log`. Its macros, such as `info!`, replace those of the real `log` crate, and translate
+//! the path whichever logger is installed.
+//!
+//! The macros also pass each record through `PairsInText`. That appends the record's key-value
+//! pairs to its message, because most loggers would drop them.
 
 #![forbid(unsafe_code)]
 

@@ -42,8 +42,9 @@ impl FaultInjector<'_> {
         start: Duration,
         duration: Duration,
     ) {
-        // Skip the burst if too many clients would run at once. Clients that try one server after
-        // another may keep running until the end of the world.
+        // Skip the burst if too many clients would run at once. A client runs until its last call
+        // has ended, which may be long after `duration`. If it uses one server, that takes at most
+        // `MAX_LINGER`. If it tries one server after another, it may run until the scenario ends.
         let end = if server.is_some() { start + duration + MAX_LINGER } else { Duration::MAX };
         let overlapping = self
             .bursts
@@ -56,6 +57,7 @@ impl FaultInjector<'_> {
         self.bursts.push((start, end, count));
 
         let every = self.rng.millis(4, 16);
+        // `self.leases` is set if none of this scenario's faults makes lease reads unsafe.
         let reading = if self.leases && self.rng.below(4) > 0 {
             Consistency::Lease
         } else {
@@ -78,7 +80,8 @@ impl FaultInjector<'_> {
     /// reconnects it (TRAPS 25, 26 and 29). With `Fault::LateAnswers`, the leader also receives
     /// replies that were sent before it was deposed, or in an earlier term (TRAPS 19 and 23).
     pub(super) fn depose(&mut self, fault: Fault, at: Duration) {
-        // Make a known server the leader, so that the later orders can name it.
+        // Make a known server the leader, so that the later orders can name it. The `founders` are
+        // the initial members.
         let leader = ServerId(self.rng.within(1, self.founders));
         let others: Vec<_> = (1..=self.founders).map(ServerId).filter(|id| *id != leader).collect();
         let successor = if others.is_empty() { leader } else { *self.rng.choose(&others) };
@@ -102,26 +105,35 @@ impl FaultInjector<'_> {
         let reconnect_at = cut_at + cut_duration;
         self.add_client_burst(4, Some(leader), leads_at, reconnect_at - leads_at);
         match self.rng.below(3) {
-            // The entries that the old leader accepts but cannot commit make its log the longest.
+            // Flood the old leader with writes. It cannot commit them, but they make its log longer
+            // than any other.
             0 => self.add_client_burst(12, Some(leader), cut_at, ms(200)),
+            // Write through the successor, so that the old leader's state becomes outdated.
             _ => self.add_client_burst(4, Some(successor), cut_at, cut_duration),
         }
 
-        // Bring about an election in one of several ways, during the leader's current round of
-        // heartbeats or just after it. Otherwise, an election timeout starts one later.
+        // Bring about an election in one of several ways. `soon` is during the leader's current
+        // round of heartbeats, or just after it.
         let soon = cut_at + self.rng.millis(0, 60);
         match self.rng.below(5) {
+            // The leader hands over, which it can do only if its messages still get out.
             0 if !cuts_outgoing => self.script.order(soon, Order::Transfer(Some(successor))),
+            // The successor starts an election at once.
             0 | 1 => self.script.order(soon, Order::Timeout(successor.into())),
+            // The followers restart, and so forget when they last heard from the leader. Then the
+            // successor starts an election.
             2 if !others.is_empty() => {
                 self.script.order(soon, Order::Crash(others.clone().into()));
                 self.script.order(soon, Order::Recover(others.into()));
                 self.script.order(soon + self.rng.millis(1, 20), Order::Timeout(successor.into()));
             }
+            // The leader is paused until it is reconnected, so it cannot notice that it is cut off.
+            // An election timeout of the followers starts the election.
             3 => {
                 self.script.order(soon, Order::Pause(leader.into()));
                 self.script.order(reconnect_at, Order::Resume(leader.into()));
             }
+            // The election is left to the followers' timeouts.
             _ => {}
         }
 
@@ -141,10 +153,13 @@ impl FaultInjector<'_> {
         let mut cuts_incoming = true;
         let mut cuts_outgoing = self.rng.below(2) == 0;
         if fault == Fault::LateAnswers {
-            // There are two variants. In the first, only a minority's replies are delayed. The
-            // other servers elect the leader again and it is then cut off, so the late replies
-            // belong to an earlier term. In the second, all replies are delayed instead of cut off,
-            // and reach the leader in the same term.
+            // The leader is to receive outdated replies, in one of two ways:
+            //
+            // - If `is_reelected`, the replies are from an earlier term. Only a minority's replies
+            //   are delayed, so that the other servers can elect the leader again, in a new term.
+            //   The leader is then cut off in both directions.
+            // - Otherwise, the replies are from the leader's current term. All of them are delayed,
+            //   and the links to the leader are not cut, so that they still arrive.
             let is_reelected = others.len() > 1 && self.rng.below(2) == 0;
             cuts_incoming = is_reelected;
             cuts_outgoing |= is_reelected;
@@ -158,6 +173,7 @@ impl FaultInjector<'_> {
             self.script.add_fault(leads_at, fault, delay);
             if is_reelected {
                 cut_at += self.rng.millis(100, 300);
+                // Make the leader stand for election, and give it a moment to win before the cut.
                 self.script.order(cut_at, Order::Timeout(leader.into()));
                 cut_at += self.rng.millis(5, 50);
             } else {
@@ -194,9 +210,11 @@ impl FaultInjector<'_> {
     }
 
     /// Restarts a server, so that the leader's answers to its earlier requests arrive after the
-    /// restart (TRAPS 23). The server is also restarted shortly before, so that both of its
-    /// processes have sent about the same number of requests, and an old answer may seem to match a
-    /// new request.
+    /// restart (TRAPS 23).
+    ///
+    /// The aim is that the server mistakes an old answer for the answer to a new request. That can
+    /// happen only if the old and the new process have sent about the same number of requests. So
+    /// the server is restarted twice in a short time, and the old process is young as well.
     pub(super) fn restart_before_answers(&mut self, at: Duration, until: Duration) {
         // Slow down both directions between the server and the leader.
         let server = self.server();
@@ -224,6 +242,7 @@ impl FaultInjector<'_> {
     pub(super) fn break_snapshot(&mut self, at: Duration, until: Duration) {
         let all = || Servers::All;
         // In half of the cases, slow a server's disk and crash the server during its own snapshot.
+        // With `DiskFault::Tear`, the crash may leave a part of each unsynced write on the disk.
         if self.rng.below(2) == 0 {
             let server = self.server();
             let servers = || Servers::from(server);

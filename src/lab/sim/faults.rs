@@ -1,8 +1,8 @@
 //! The [`FaultInjector`] turns each kind of fault into the timed orders that begin and end it. The
-//! [`ScenarioBuilder`] collects these orders, and sorts them into the scenario of a world.
+//! [`ScenarioBuilder`] collects these orders, and sorts them into a scenario.
 //!
-//! Nothing runs here: `world.rs` uses both types to generate a scenario from a seed. Throughout,
-//! `at` is the time at which a fault begins, and `until` is the time at which it is repaired.
+//! Nothing runs here: `world.rs` uses both types to generate a *world*, the scenario of one seed.
+//! Throughout, `at` is when a fault begins, and `until` is when it is repaired.
 //! `deposed.rs` and `operator.rs` add further faults to the injector.
 
 use std::collections::BTreeMap;
@@ -45,6 +45,7 @@ pub(super) struct FaultInjector<'a> {
     /// The start time, the end time and the number of clients of each short burst of extra clients.
     pub(super) bursts: Vec<(Duration, Duration, u64)>,
     pub(super) rng: &'a mut SimRng,
+    /// The scenario so far.
     pub(super) script: ScenarioBuilder,
 }
 
@@ -59,7 +60,8 @@ impl ScenarioBuilder {
         self.insert(at, Statement::Try(order), Some(fault));
     }
 
-    /// Like `add_fault`, for a fault that begins with an `Intervention` instead of an `Order`.
+    /// Like `add_fault`, for a fault that begins with an `Intervention`: an order that only a
+    /// sandbox can carry out, because it needs direct access to the simulated network.
     fn add_intervention(&mut self, at: Duration, fault: Fault, order: Intervention) {
         self.insert(at, Statement::TryIntervene(order), Some(fault));
     }
@@ -157,6 +159,7 @@ impl<'a> FaultInjector<'a> {
         Self {
             founders,
             servers: founders,
+            // A cluster of one or two servers has no minority whose data it can do without.
             losses: founders > 2 && kinds.iter().any(|fault| fault.loses_data()),
             changes: kinds.iter().any(|fault| fault.changes_members()),
             leases: leases_hold(kinds),
@@ -208,6 +211,7 @@ impl<'a> FaultInjector<'a> {
             Fault::FailedSync => {
                 let servers = self.random_servers();
                 self.script.add_fault(at, fault, on_disk(servers, DiskFault::FailSync));
+                // A server stops if a sync fails, so the repair is a restart.
                 self.script.order(until, Order::Recover(Servers::All));
             }
             Fault::TornWrite => self.tear(at, until),
@@ -271,6 +275,7 @@ impl<'a> FaultInjector<'a> {
         let (from, to) = self.link();
         let links = LinkSet { from, to, both_ways: self.rng.below(2) == 0 };
         let bits_per_second = 1000 * *self.rng.choose(&[8, 32, 64, 128, 512, 3000]);
+        // Messages wait in the link's queue, and are dropped if that is full.
         let queue = *self.rng.choose(&[512, 4 << 10, Rate::QUEUE]);
         let rate = Rate::new(bits_per_second).map(|rate| Rate { queue, ..rate });
         self.script.add_intervention(at, Fault::NarrowLink, Intervention::Rate { links, rate });
@@ -288,6 +293,8 @@ impl<'a> FaultInjector<'a> {
         let choice = MessageChoice::Next(filter.clone());
         let order = Intervention::Messages { action, choice };
         self.script.add_intervention(at, Fault::SingleMessage, order);
+
+        // Release the message at the end, in case it is being held.
         let release =
             Intervention::Messages { action: Release, choice: MessageChoice::Every(filter) };
         self.script.add(until, Statement::TryIntervene(release));
@@ -465,8 +472,12 @@ impl<'a> FaultInjector<'a> {
         }
     }
 
-    /// Returns the number `n` such that servers 1 to `n` may all lose their data. They are less
-    /// than half of the initial members, and of any later set of voters.
+    /// Returns how many servers may lose their data: the largest minority of the initial members.
+    ///
+    /// Raft keeps committed entries only if a majority keeps its data. So the faults that lose data
+    /// always hit the servers with the lowest IDs, such as S1 and S2 of five. `operator.rs` keeps
+    /// the other initial members as voters, so these servers are a minority of any later set of
+    /// voters too.
     pub(super) fn minority(&self) -> u64 {
         (self.founders - 1) / 2
     }

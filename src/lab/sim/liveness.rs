@@ -60,16 +60,18 @@ impl LivenessCheck<'_> {
         self.expect(Expectation::Progress { within: WITHIN });
         self.restore_membership();
 
-        // Wait for the followers first. While a server recovers from the loss of its disk, the loss
-        // of another disk may leave no quorum.
+        // Let the followers catch up before any further server rejoins with an empty disk. A server
+        // that rejoins cannot vote until it has recovered, so two at once may leave no quorum.
         self.expect(ClusterState::CaughtUp(Servers::Followers).within(WITHIN));
-        // The leader may have detected corruption in what it sent to the followers, and failed.
+        // The leader has read its own disk to bring the followers up to date. It may have found
+        // corruption there and failed, in which case it must rejoin as well.
         self.rejoin_corrupted_servers();
         self.expect(ClusterState::CaughtUp(self.required_servers()).within(WITHIN));
         self.expect(Expectation::Progress { within: WITHIN });
         self.wait(ms(100));
 
         if self.has_locks {
+            // Check that a lock expires in time after its holder has stopped renewing it.
             self.statements.extend(locks::outlive_a_holder());
             self.expect(Expectation::Progress { within: WITHIN });
             self.wait(ms(100));
@@ -148,7 +150,8 @@ impl LivenessCheck<'_> {
         let voters = self.voters.len();
         let leader_stays = !self.faults.contains(&Fault::Priority);
         let kind = match self.rng.below(10) {
-            // With a single voter, adding a stalled server is the hardest trial.
+            // A single voter always gets trial 7, `add_stalled_server`. That is the hardest one for
+            // it: if the stalled server became a second voter, every quorum would need that server.
             _ if voters == 1 => 7,
             kind => kind,
         };
@@ -187,6 +190,7 @@ impl LivenessCheck<'_> {
         };
         self.statements.push(Statement::Clients(clients));
 
+        // The limit of 1 ms leaves no time for an election: the server must lead at each moment.
         for _ in 0..3 {
             self.wait(ms(500));
             self.expect(ClusterState::Leader(Some(leader)).within(ms(1)));
@@ -249,6 +253,7 @@ impl LivenessCheck<'_> {
         self.expect(ClusterState::Leader(Some(leader)).within(WITHIN));
         self.order(Order::Cut { from: leader.into(), to: target.into() });
         self.attempt(Order::Transfer(Some(target)));
+        // Wait for longer than an election timeout. The leader must then be in place at once.
         self.wait(ms(400));
         self.expect(ClusterState::Leader(Some(leader)).within(ms(1)));
         self.order(Order::Heal);
@@ -290,7 +295,9 @@ impl LivenessCheck<'_> {
         self.wait(ms(1000));
         self.attempt(Order::Members(wanted));
         self.expect(Expectation::Progress { within: WITHIN });
-        // Some servers may detect only now that their disks are corrupted.
+
+        // Restart the crashed servers. Some may detect only now that their disks are corrupted, and
+        // must rejoin with empty ones.
         self.order(Order::Recover(Servers::All));
         self.order(Order::Rejoin(Servers::All));
     }

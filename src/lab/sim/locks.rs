@@ -19,10 +19,12 @@ const EVERY: u64 = 4;
 const REMAINDER: u64 = 3;
 /// The TTL of the lock in `outlive_a_holder`.
 const TTL: Duration = Duration::from_secs(1);
-/// How long after its TTL the lock in `outlive_a_holder` may expire.
+/// How much later than its TTL the lock in `outlive_a_holder` may expire.
 const EXPIRY_SLACK: Duration = Duration::from_secs(1);
-/// The time between two leadership transfers in `outlive_a_holder`. It is shorter than the grace
-/// period that a new leader gives to lock holders.
+/// The time between two leadership transfers in `outlive_a_holder`.
+///
+/// A new leader gives lock holders a grace period in which to renew their locks. This interval is
+/// shorter, so the lock would never expire if every leader began that period anew.
 const TRANSFER_INTERVAL: Duration = Duration::from_millis(400);
 /// Raises the cluster's feature level to the one that has locks.
 const ENABLE_LOCKS: Statement = Statement::Level(FeatureLevel::LOCKS);
@@ -43,6 +45,7 @@ pub(super) fn add_contenders(seed: u64, script: &mut ScenarioBuilder, time: Dura
 
     let count = rng.within(2, 4);
     let every = ms(*rng.choose(&[50, 100, 200]));
+    // The duration is the TTL of the locks that the clients take.
     let workload = Workload::Locks(ms(*rng.choose(&[1000, 1000, 1500, 2500])));
     let clients =
         Clients { count, time, every, at: None, reading: Consistency::Linearizable, workload };

@@ -4,10 +4,11 @@
 //! Each method only adds timed orders to the scenario that is being generated. `at` is when an
 //! action begins, and `until` is when any fault that accompanies it is repaired.
 //!
-//! Some worlds also have disk faults that lose data (`self.losses`). Those faults hit only a fixed
-//! minority of the initial members, the servers 1 to `self.minority()`. The other initial members
-//! must then remain voters, so that the servers that lose data are a minority of every set of
-//! voters.
+//! Some *worlds* (generated scenarios) also have disk faults that lose data, and `self.losses` is
+//! then set. Raft survives those faults only if they hit a minority of the voters, so they restrict
+//! the changes of members. The faults hit only the servers 1 to `self.minority()`, and the other
+//! initial members must remain voters. For example, with five initial members (`self.founders`),
+//! S1 and S2 may lose data, and S3 to S5 are in every set of voters.
 
 use std::time::Duration;
 
@@ -48,7 +49,9 @@ impl FaultInjector<'_> {
 
         // A server with priority 0 never leads, but may have entries that the others lack, and then
         // refuses to vote for them. If the cluster is small or loses another server, nobody could
-        // be elected. So use priority 0 only where that cannot happen.
+        // be elected. So use priority 0 only in a cluster of at least three servers, in which no
+        // server loses its data and the members never change. Always give it to the same server, so
+        // that no two servers have it.
         let wants_zero = self.founders > 2 && self.rng.below(2) == 0;
         let keeps_all_servers = !self.losses && !self.changes;
         if wants_zero && keeps_all_servers {
@@ -104,8 +107,8 @@ impl FaultInjector<'_> {
             return ServerId(self.servers);
         }
         if self.losses {
-            // An initial member must not become a learner, because its vote is needed if others
-            // lose their disks.
+            // Choose only among the added servers. The order may make its server a learner, and the
+            // vote of an initial member is needed if others lose their disks.
             let first_added = self.founders + 1;
             self.servers = self.servers.max(first_added);
             return ServerId(self.rng.within(first_added, self.servers));
@@ -124,7 +127,8 @@ impl FaultInjector<'_> {
         }
 
         // Choose among the servers that may lose data (IDs 1 to `minority`), and the servers that
-        // were added (IDs above `founders`).
+        // were added (IDs above `founders`). With five initial members and two added servers, `nth`
+        // is from 1 to 4, and stands for S1, S2, S6 or S7.
         let minority = self.minority();
         let added = self.servers - self.founders;
         let nth = self.rng.within(1, (minority + added).max(1));

@@ -74,6 +74,7 @@ fn run_counting(
 ) -> io::Result<(Outcome, CallCounts)> {
     let setup = Setup { faults_by_step, machine: None, drawer: None, before_check: None };
     run_and_inspect(scenario, setup, |runner, _| {
+        // Count the commands of each kind: all that were sent, and those that were not refused.
         let (commands, commands_done) = runner.tally_commands();
         CallCounts {
             locks: runner.tally_calls().locks,
@@ -124,6 +125,7 @@ pub(super) fn run_and_inspect<T>(
         if let Some(drawer) = drawer {
             runner.draw_calls(drawer);
         }
+        // Lift the size limit of the history of calls, which the linearizability check reads.
         runner.keep_whole_history();
 
         let result = runner.run_scenario(scenario, Path::new("world.jangada")).await;

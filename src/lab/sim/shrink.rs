@@ -1,4 +1,5 @@
-//! Shrinking reduces a failed world to a short scenario that still fails.
+//! Shrinking reduces a failed *world*, the long scenario that was generated from a seed, to a short
+//! scenario that still fails.
 //!
 //! Leaving out a line changes every random choice after it, so a shorter scenario may fail only
 //! with another seed. Therefore each *candidate*, or shortened scenario, is tried with a few seeds.
@@ -10,7 +11,7 @@
 //! 2. Drop the statements after the violation.
 //! 3. Remove statements, servers and settings, and simplify the remaining statements. Repeat while
 //!    the scenario keeps getting smaller.
-//! 4. Replace `try ORDER` with the plain order.
+//! 4. Replace `try ORDER`, which tolerates a refusal, with the plain order.
 
 use std::io;
 use std::time::Duration;
@@ -53,8 +54,9 @@ struct Candidate {
     fixed: usize,
 }
 
-/// A callback that runs a scenario without the bug that is being hunted, and returns whether it
-/// passes. A scenario that fails even without the bug is no evidence of it.
+/// A callback for shrinking the failure of a bug that can be switched off, such as the known bugs
+/// of `jangada museum`. It runs a scenario without the bug, and returns whether it passes. A
+/// scenario that fails even without the bug is no evidence of it.
 pub type PassesWithoutBug<'a> = &'a mut dyn FnMut(&Scenario) -> io::Result<bool>;
 
 /// A callback that runs a scenario, and returns its violation if it fails in the same way as the
@@ -83,10 +85,15 @@ const WORLDS: u64 = 24;
 
 /// Makes the scenario of a failed world as short as `limit` runs allow.
 ///
-/// The expectations at the end of a world have time limits, which depend on the repairs
-/// before them: without some of those, even a correct cluster would fail. So if the violation is a
-/// missed time limit, the end is kept whole, unless `passes_without_bug` can reject such false
-/// failures. A world that never ended is not run again.
+/// A world ends by repairing its faults, and then expects the cluster to work within a time limit.
+/// If a repair is left out, even a correct cluster misses that limit, so such a candidate would
+/// fail for the wrong reason. If the violation is a missed time limit, this is prevented in one of
+/// two ways:
+///
+/// - With `passes_without_bug`, a candidate is accepted only if it passes without the bug.
+/// - Otherwise, the final repairs and checks stay as they are.
+///
+/// A world that never ended is not run again.
 ///
 /// # Errors
 /// If a runtime cannot be created.
@@ -190,6 +197,7 @@ impl<'a> Shrinker<'a> {
         limit: u64,
         fails_alike: FailsAlike<'a>,
     ) -> Self {
+        // `world.closing` is the number of those final statements.
         let best = Candidate::of(&world.scenario, if keeps_end { world.closing } else { 0 });
         // A world that never ends would hang the search, so allow no runs at all.
         let limit = if violation.is_endless() { 0 } else { limit };
@@ -294,6 +302,7 @@ impl<'a> Shrinker<'a> {
                 }
                 let world = expand(seed, options);
                 if let Some(violation) = self.fails_alike(&world.scenario)? {
+                    // If the final repairs and checks must stay, keep those of the new world.
                     let fixed = if self.best.fixed > 0 { world.closing } else { 0 };
                     self.best = Candidate::of(&world.scenario, fixed);
                     self.violation = violation;
@@ -348,6 +357,7 @@ impl<'a> Shrinker<'a> {
                 if self.is_out_of_runs() {
                     return Ok(());
                 }
+                // Go on with the block before this one. Merging waits may have shortened the list.
                 end = start.min(self.best.editable());
             }
             length /= 2;
@@ -468,7 +478,8 @@ fn names_up_to(order: &Order, servers: u64) -> bool {
 fn simpler(statement: &Statement) -> Vec<Statement> {
     match statement {
         Statement::Wait(Wait::Time(time)) => {
-            // Try a quarter of the whole seconds, and then half of the time, rounded up to 10 ms.
+            // Try about a quarter of the time, and then half of it, each rounded up to 10 ms. The
+            // quarter counts only whole seconds: a wait of 2.5 s becomes 500 ms, or else 1,250 ms.
             let millis = [time.as_secs() * 1000 / 4, time.as_millis() as u64 / 2];
             let rounded = millis.map(|ms| Duration::from_millis(ms.div_ceil(10) * 10));
             let shorter = rounded.into_iter().filter(|ms| ms < time && !ms.is_zero());

@@ -1,11 +1,17 @@
 //! A [`World`] is the scenario generated from a seed. This module generates its servers, clients
 //! and faults.
 //!
-//! In half of the worlds, many kinds of faults overlap. The other half have one to three kinds, one
-//! after the other, because a bug that takes several steps seldom shows amid many other faults.
-//! Messages and fsyncs take a few milliseconds in half of the worlds, so that crashes interrupt
-//! work in progress. Some worlds run `raft paper`, which is Raft without extensions; their members
-//! never change. No world uses `salvage`, which would split one history in two.
+//! Worlds differ in several independent ways:
+//!
+//! - In half of the worlds, many kinds of faults overlap. The other half have one to three kinds,
+//!   one after the other, because a bug that takes several steps seldom shows amid many other
+//!   faults.
+//! - In half of the worlds, messages and fsyncs take a few milliseconds, so that crashes interrupt
+//!   work in progress.
+//! - Some worlds run `raft paper`, which is Raft without extensions. Their members never change.
+//!
+//! No world uses `salvage`. That order creates a new cluster from one server's data, and would
+//! split one history in two.
 //!
 //! To *draw* a value is to choose it with the seed's random numbers. The order of the draws
 //! determines the world, so reordering them changes what every seed means.
@@ -78,7 +84,8 @@ impl World {
         let faults = &plan.faults;
         let mut snapshots = draw_snapshot_settings(rng);
 
-        // Add the clients.
+        // Add the clients. Some worlds of the file store get extra ones, which contend for locks or
+        // use every kind of command. The seed decides which worlds those are.
         let mut script = ScenarioBuilder::default();
         if let Some(machine) = machine {
             for line in machine.heading() {
@@ -255,7 +262,11 @@ impl Plan {
 }
 
 /// Adds the clients that use the shared files for `time`, with an average pause of `every` between
-/// calls. Returns whether the world uses fast failover, which depends on how the clients read.
+/// calls.
+///
+/// Returns whether the world uses *fast failover*, in which servers are notified when the leader's
+/// process ends, and need not wait for an election timeout. That is decided here because it depends
+/// on how the clients read.
 fn add_file_clients(
     script: &mut ScenarioBuilder,
     faults: &[Fault],
@@ -321,7 +332,8 @@ fn choose_many(mut among: Vec<Fault>, rng: &mut SimRng) -> Vec<Fault> {
     among
 }
 
-/// Draws how many clients read with which consistency.
+/// Draws how many clients read with which consistency. Some of the `clients` may use lease reads,
+/// if the faults leave leases safe. A client that makes stale reads comes in addition to them.
 fn draw_readers(faults: &[Fault], clients: u64, rng: &mut SimRng) -> [(u64, Consistency); 3] {
     let leases = leases_hold(faults);
     let (lease, stale) = match rng.below(4) {
@@ -339,13 +351,18 @@ fn draw_readers(faults: &[Fault], clients: u64, rng: &mut SimRng) -> [(u64, Cons
 /// Draws when servers take snapshots on their own. `None` keeps the default settings, under which
 /// snapshots are rarer.
 fn draw_snapshot_settings(rng: &mut SimRng) -> Option<Snapshots> {
+    // A server takes a snapshot after `every` new entries, and keeps `keep` of the entries that the
+    // snapshot covers.
     let every = rng.within(20, 200);
     let keep = *rng.choose(&[0, 0, 5, 20, every]);
     (rng.below(4) > 0).then_some(Snapshots { every, keep })
 }
 
-/// Replaces disk faults by milder ones, which a server can handle without stopping: a full disk
-/// still has its reserve, and bits are flipped only in data that another server can replace.
+/// Replaces disk faults by milder ones, which a server can handle without stopping:
+///
+/// - `Low` fills the disk, but spares the reserve of space that the log has set aside for this
+///   case.
+/// - `Rot` flips bits only in snapshot chunks, which the server can fetch again from other servers.
 fn soften_disk_faults(statements: &mut [Statement]) {
     for statement in statements {
         if let Statement::Try(Order::DiskFault { fault, .. }) = statement {

@@ -2,9 +2,12 @@
 //! as the lack of a leader. A cause is an order without which the symptom does not occur, all else
 //! being equal. The *suspects* are the orders that were given before the symptom.
 //!
-//! A replay without some suspects has one of three results. The symptom occurs (`Yes`), it does not
-//! (`No`), or the question no longer makes sense (`Unclear`), for example because the server that
-//! it names was never added. In the last case, the question *presupposes* those orders.
+//! A replay without some suspects has one of three results:
+//!
+//! - `Yes`: the symptom still occurs.
+//! - `No`: the symptom does not occur.
+//! - `Unclear`: the question no longer makes sense. For example, a question about S4 has no meaning
+//!   without the order that added S4. The question *presupposes* such an order.
 //!
 //! The result of the search is a `Verdict`, which names the causes. The search has two phases:
 //!
@@ -33,8 +36,10 @@ const FEW: usize = 16;
 const MAX_TRIALS: usize = 256;
 /// After this many replays, no more necessary orders are searched for.
 const MAX_SEARCH_TRIALS: usize = 160;
-/// An order is *recent* if it was still in effect this long before the symptom began, or later. An
-/// order that was undone earlier is not named as a cause if there is a recent cause.
+/// How long before the symptom an order may have been undone, and still count as *recent*.
+///
+/// For example, if the symptom began at 10 s, a crash is recent unless its server was restarted
+/// before 9 s. If there is a recent cause, the verdict names no order that is not recent.
 const RECENT_WINDOW: Duration = Duration::from_secs(1);
 
 /// Finds the cause of a symptom by replaying the run without some of the suspects, which are steps
@@ -51,7 +56,8 @@ pub(super) fn find(
         return Ok((Verdict::Unconfirmed, Vec::new()));
     }
 
-    // Search among the faults first, because they are the likely causes.
+    // Search among the faults first, because they are the likely causes. A *fault* is an order that
+    // can do harm, unlike one that only repairs or prepares the cluster.
     let all: Vec<usize> = (0..suspects.len()).collect();
     let faults: Vec<usize> =
         all.iter().copied().filter(|order| suspects[*order].is_fault()).collect();
@@ -107,8 +113,9 @@ impl Search<'_, '_> {
             }
         }
 
-        // The question may presuppose several of the earliest orders together. Put orders back,
-        // earliest first, until the question makes sense again.
+        // The result may still be unclear, if the question presupposes a group of orders without
+        // depending on any single one. Put orders back into the replay, earliest first, until the
+        // question makes sense again.
         while reproduced == Reproduced::Unclear && left_out.len() > 1 {
             let put_back = if left_out.len() > FEW { left_out.len() / 2 } else { 1 };
             left_out.drain(..put_back);
@@ -116,8 +123,11 @@ impl Search<'_, '_> {
         }
 
         match reproduced {
+            // The symptom occurs without any of these orders.
             Reproduced::Yes if left_out == among => Ok(Verdict::NoOrder),
+            // The cause may be among the orders that had to stay, but no replay can show that.
             Reproduced::Yes | Reproduced::Unclear => Ok(Verdict::Unconfirmed),
+            // The orders that were left out cause the symptom together.
             Reproduced::No => self.judge_redundant(&left_out, &except(among, &left_out)),
         }
     }
@@ -164,9 +174,14 @@ impl Search<'_, '_> {
         Ok(self.name_causes(needed))
     }
 
-    /// Returns whether `order` may be named without the other `needed` orders. Each of those must
-    /// only affect timing or have been undone long before, and `order` must cause the same incident
-    /// by itself.
+    /// Returns whether the verdict may name `order` alone, without the other `needed` orders.
+    ///
+    /// An order can be necessary by accident, because leaving it out changes all later random
+    /// choices. The other orders count as such accidents if both of these hold:
+    ///
+    /// - Each of them only makes things happen sooner or later, or is not recent.
+    /// - `order` causes the same incident by itself. `shows_alike` checks that in a replay: for
+    ///   example, the same leader must be lost at about the same time.
     fn stands_alone(&mut self, order: usize, needed: &[usize]) -> io::Result<bool> {
         let suspects = self.suspects;
         let matters =
@@ -220,6 +235,8 @@ impl Search<'_, '_> {
             while let Some(group) = groups.pop()
                 && self.trials.count() < MAX_TRIALS
             {
+                // Put this group back into the replay. If the symptom still disappears, the set
+                // does not need the group. Otherwise, try each half of the group.
                 let smaller = except(&set, group);
                 if self.replay_without(&smaller)? == Reproduced::No {
                     set = smaller;
@@ -246,6 +263,7 @@ impl Search<'_, '_> {
         let recent: Vec<usize> =
             needed.iter().copied().filter(|order| self.is_recent(*order)).collect();
         match (&recent[..], needed) {
+            // Exactly one order is recent, or none is and the latest one is named.
             ([order], _) | ([], [.., order]) => Verdict::Because(self.cause(*order)),
             _ => Verdict::EachNecessary(recent.iter().map(|order| self.cause(*order)).collect()),
         }

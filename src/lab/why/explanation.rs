@@ -64,13 +64,17 @@ pub fn explain_unless(
         return Ok(Answer::not_true("The simulated cluster has stopped.".to_owned()));
     };
 
+    // The *run log* is the record of the replay's events, and is unrelated to the Raft log.
     let run_log = &observation.run_log;
     if !run_log.has_all_events() {
-        // The log has dropped events, which may include orders, so no cause can be confirmed.
+        // The run log has dropped events, which may include orders, so no cause can be confirmed.
+        // Answer with the symptom and the events that led to it.
         return Ok(symptom.into_answer(None, &observation, timing));
     }
 
-    // The suspects are the steps that gave orders before the symptom.
+    // The suspects are the steps that gave orders before the symptom, whose position in the run log
+    // is `seq`. `refused` lists the steps whose orders were all refused, and `played` says when
+    // each step began and ended.
     let (mut suspects, refused) = run_log.suspects(symptom.seq());
     suspects.retain(|suspect| !added.contains(&suspect.step));
     let mut played = replayer.played()[..run_log.steps_before(symptom.seq())].to_vec();
@@ -87,9 +91,11 @@ pub fn explain_unless(
     let mut trials = Trials::new(&pinned, &symptom, timing, always_left_out, given_up);
     let (verdict, given) = cause::find(timeline, &suspects, &symptom, &mut trials)?;
     let replays = trials.count();
+    // Record how the suspects were tested. `given` lists the orders without which the question
+    // would make no sense, such as the one that added the server that it names.
     let examined = trials.examined(suspects.len(), given);
 
-    // Describe how the causes led to the symptom.
+    // Build the *chain* of events by which the causes led to the symptom.
     let causes: BTreeSet<usize> = verdict.causes().iter().map(|cause| cause.step).collect();
     let named: Vec<&Suspect> =
         suspects.iter().filter(|suspect| causes.contains(&suspect.step)).collect();
@@ -106,6 +112,8 @@ fn find_symptom(
     question: AnyQuestion,
     at: Time,
 ) -> io::Result<Result<(Trial, Symptom), Answer>> {
+    // For a question about an overwritten entry, the replay records what each log holds at its
+    // index.
     let watched = question.overwritten_index();
 
     // `observe` replays the run unchanged, and looks for the symptom at the time `at`. If
@@ -144,6 +152,8 @@ fn start_steps_at_their_orders(played: &mut [Played], suspects: &[Suspect]) {
         let step = &mut played[suspect.step];
         // Times in a run log are exact only to a microsecond.
         let has_waited = suspect.at.since(step.began) > Duration::from_micros(1);
+        // `submit` runs a whole scenario file, and `try for` has a time limit that counts from its
+        // start. Moving such a step would shift more than its order.
         let keeps_its_start =
             matches!(step.statement, Some(Statement::Submit(_) | Statement::TryFor { .. }));
         if has_waited && !keeps_its_start {

@@ -40,6 +40,8 @@ pub fn explain_failure(
     let run = Run { given_up, timeline, played };
 
     if let Some((at, violation)) = present.sandbox().events().timed_violations().first() {
+        // Replay the steps that had begun by then. Any of them may be left out, as long as the same
+        // property is still violated.
         let steps_begun = played.partition_point(|step| step.began <= *at);
         let lines = run.lines_needed(steps_begun, steps_begun, *at, &|replayer, _| {
             replayer.sandbox().violation().is_some_and(|found| found.property == violation.property)
@@ -58,6 +60,8 @@ pub fn explain_failure(
         _ => None,
     });
     let calls = present.latest_calls();
+    // `done` is `Some(false)` for a call that was not carried out, and `None` for one that still
+    // waits or whose outcome is unknown.
     let failed_call = calls.iter().rev().find(|call| call.done != Some(true));
     match (failed_check, failed_call) {
         (Some((position, check, at)), _) if failed_call.is_none_or(|call| call.began <= at) => {
@@ -141,7 +145,9 @@ impl Run<'_> {
         let servers = replayer.status().map(|status| status.servers).unwrap_or_default();
         drop(replayer);
 
-        // Ask the questions that may explain the delay, and use the first that applies.
+        // Ask the questions that may explain the delay: why there is no leader, why the first
+        // uncommitted entry is stuck, and why the call's server has lost its leadership. Use the
+        // first that applies. The verdict `NotTrue` means that what a question assumes is not so.
         let committed = servers.iter().map(|server| server.commit_index).max().unwrap_or_default();
         let mut questions =
             vec![AnyQuestion::NoLeader, AnyQuestion::NotCommitted(committed.next())];
@@ -187,6 +193,8 @@ impl Run<'_> {
                 (0..optional_steps).filter(|step| kept.binary_search(step).is_err()).collect();
             let mut replayer = pinned.replayer(None)?;
             let until = Until::time(at + TIMEOUT);
+            // `follow` stops at each step that fails, and goes on from there when it is called
+            // again.
             let mut unmet = Vec::new();
             while let StopReason::Failed { step, failure } =
                 replayer.follow(pinned.steps(), &without, until)

@@ -38,8 +38,9 @@ pub(super) fn run(
     let mut replayer =
         timeline.replayer(Some(Box::new(move |item| log_for_trace.borrow_mut().record(item))))?;
 
-    // With steps left out, an order for several servers may name one that cannot carry it out.
-    // Restrict each order to the servers that can, so that it still takes effect on those.
+    // With steps left out, an order for several servers may name one that cannot carry it out. For
+    // example, without `crash 5`, the order `recover 1,5` would be refused. Restrict each order to
+    // the servers that can carry it out, so that this one still recovers S1.
     if !without.is_empty() {
         replayer.narrow_orders();
     }
@@ -117,6 +118,8 @@ impl<'a> Trials<'a> {
     /// Summarizes how the suspected orders were tested: one at a time, or in groups. `orders` is
     /// their number, and `given` lists the orders that the question presupposes.
     pub(super) fn examined(&self, orders: usize, given: Vec<Cause>) -> Examined {
+        // `in_turn` counts the orders that a replay has left out alone, and `in_groups` those that
+        // were left out only together with others.
         let in_turn = self.results.keys().filter(|without| without.len() == 1).count();
         let left_out: BTreeSet<_> = self.results.keys().flatten().collect();
         let in_groups = left_out.len() - in_turn;
@@ -156,7 +159,8 @@ impl<'a> Trials<'a> {
     }
 
     /// Returns whether a replay without these steps reproduces the symptom, and the symptom also
-    /// arises in the same way as in the original run.
+    /// arises in the same way as in the original run: the same leader is lost at about the same
+    /// time, or the same entry is stuck.
     pub(super) fn shows_alike(&mut self, without: &BTreeSet<usize>) -> io::Result<bool> {
         Ok(self.shows(without)? == Reproduced::Yes && self.alike.contains(without))
     }

@@ -50,7 +50,9 @@ fn is_zero(number: &u64) -> bool {
 
 impl Description {
     /// Describes the state machine `M`. The caller may set `index` and `unused` afterwards.
-    /// `examples` are real values, without which the shapes of some types cannot be derived.
+    ///
+    /// A type's shape is *traced*, or discovered, by deserializing made-up values. Some types
+    /// refuse those, such as an ID with a strict format. `examples` has real values for such types.
     pub(crate) fn of<M: AnyMachine>(on_disk: bool, setting: Setting, examples: &Examples) -> Self {
         Self {
             machine: M::NAME.to_owned(),
@@ -69,9 +71,10 @@ impl Description {
     pub(super) fn for_import(json: &[u8], now: Duration) -> Result<Vec<u8>, String> {
         let description = Self::parse(json)?;
 
-        // Continue after the last number in the backup. The old cluster may have gone on after the
-        // backup, so also skip to `index_at(now)`, which exceeds any number that it can have
-        // reached.
+        // Continue after the last number in the backup. That is not enough if the old cluster went
+        // on after the backup, and handed out further numbers. So also skip to `index_at(now)`,
+        // which is 1,024 times the milliseconds since the Unix epoch. The old cluster cannot have
+        // reached that number, unless it logged more than 1,024 entries per millisecond.
         let after_backup = description.index.saturating_add(description.offset).saturating_add(1);
         let continues_at = after_backup.max(index_at(now));
 

@@ -31,6 +31,8 @@ impl Export {
     /// Returns the description, as JSON.
     pub async fn begin(&self, at_least: Index) -> Result<Bytes, String> {
         let (index, json): (_, Bytes) = self.ask(Question::BeginExport).await?;
+        // `index` is the last entry that the state includes. It lags behind while the server is
+        // building its state again from the snapshot and the log.
         if index < at_least {
             return Err("the node is rebuilding its state: retry the backup".to_owned());
         }

@@ -31,8 +31,9 @@ const EXAMINE_WITHIN: Duration = Duration::from_secs(10);
 const ASK_EVERY: Duration = Duration::from_millis(100);
 /// The pause before an entry is proposed again.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
-/// How often a waiting import logs a keep-alive entry, and how often a leader checks an import for
-/// new entries. It is also the timeout for one question to a member.
+/// How often a leader checks that an import still adds entries to the log, and how often a waiting
+/// import therefore proposes a keep-alive entry. It is also the timeout for one question to a
+/// member.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// After this many checks in a row that find no new entry, a leader abandons an import.
 const MAX_STALLED_CHECKS: u32 = 6;
@@ -68,12 +69,17 @@ pub async fn import(
     now: Duration,
     next_part: impl AsyncFnMut() -> Result<Option<Bytes>, String>,
 ) -> Result<Imported, ImportError> {
-    // Before anything is written to the log, every member must accept the backup. Every member must
-    // also make `Context::index` jump ahead at the import, which `Renumbers` asks.
+    // Before anything is written to the log, ask every member two questions:
+    //
+    // - `Examine`: does it accept the backup?
+    // - `Renumbers`: does its binary make `Context::index` jump ahead at an import? A state machine
+    //   may use that number as a unique ID, so it must not repeat a number of the backup's cluster.
     let question = Question::Examine { description: description.clone(), replace };
     for question in [question, Question::Renumbers] {
         examine(servers, members().await, &question).await.map_err(ImportError::Refused)?;
     }
+
+    // Add the number to which `Context::index` jumps.
     let description = Description::for_import(&description, now).map_err(ImportError::Refused)?;
 
     // Send the state, and wait until every member has built it.
@@ -131,6 +137,7 @@ async fn ask<T: DeserializeOwned>(
     member: ServerId,
     question: &Question,
 ) -> Result<Option<T>, String> {
+    // A stale read is answered from the member's own state. `repeat` sends it with retries.
     let request = Request::Read(question.query(), Consistency::Stale);
     let (Ok(response), _) = servers.repeat(request, Some(member), CHECK_INTERVAL).await else {
         return Ok(None);
@@ -245,7 +252,8 @@ impl Sender<'_> {
                 return Err(unresponsive_message(member));
             }
 
-            // Log an empty part, so that the leader does not abandon the import as stalled.
+            // A leader abandons an import that adds no entries for about a minute. Propose an empty
+            // part to prevent that.
             if last_keep_alive.elapsed() >= CHECK_INTERVAL {
                 self.send(Step::Part { offset: 0, bytes: Bytes::new() }, TIMEOUT).await?;
                 last_keep_alive = Instant::now();
@@ -260,6 +268,7 @@ impl Sender<'_> {
         let (result, maybe_applied) = write(self.servers, entry, self.long_timeout()).await;
         match result.map(|response| parse_answer(&response.answer)) {
             Ok(Some(answer)) => answer.map_err(ImportError::Refused),
+            // The entry was applied, but the response is not the answer to an import's step.
             Ok(None) => Err(ImportError::Unknown(
                 "its session has expired, so the cluster no longer knows the outcome".to_owned(),
             )),

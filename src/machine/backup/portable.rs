@@ -2,15 +2,23 @@
 //! It wraps the state machine on its thread, handles the entries and queries about backups itself,
 //! and passes all others on.
 //!
-//! An import arrives as log entries: `Begin`, a number of `Part`s, `Seal` and `Finish`. The import
-//! in progress is the *staging*. It builds the *candidate*, a second state machine with the
-//! imported state. `Seal` marks the end of the data, and `Finish` puts the candidate's state in
-//! place. The ID of an import is the ID of the client session that was opened for it. That session
-//! makes no request until `Finish` succeeds, so a *used* session means that the import has
-//! finished.
+//! A backup consists of a state and a *description*: JSON with the name, the version and the serde
+//! schemas of its state machine. An import of a backup arrives as log entries, its *steps*:
 //!
-//! A backup's *description* is JSON with the name, the version and the serde schemas of its state
-//! machine. To *commit* a machine is to save its applied state, and is unrelated to a Raft commit.
+//! 1. `Begin` has the description. It creates the *staging*, which is the import in progress.
+//! 2. Each `Part` has some of the state. From the parts, the staging builds the *candidate*, a
+//!    second state machine.
+//! 3. `Seal` marks the end of the data.
+//! 4. `Finish` puts the candidate's state in place, and removes the staging.
+//!
+//! A step may arrive again after the staging is gone, so a server must remember which imports have
+//! finished. It uses the client sessions for that. Each import opens a session, and has that
+//! session's ID. A successful `Finish` is recorded as the session's only request. So an import has
+//! finished if its session is *used*, which means that it has had a request.
+//!
+//! To *commit* a machine is to save its applied state, and is unrelated to a Raft commit. A
+//! machine's *setting* is what it keeps between entries besides the user's state, such as its
+//! active version and its time.
 //!
 //! Despite their names, `OpenMachine::export` and `OpenMachine::import` at the end of this file
 //! write and restore Raft snapshots. A snapshot begins with the staging, if there is one.
@@ -146,16 +154,18 @@ impl<R: Replaceable> Portable<R> {
         work(self.machine.borrow_mut().as_mut().expect(IS_THERE))
     }
 
-    /// Runs an operation that processes the whole state. The machine does not count as stalled
-    /// meanwhile.
+    /// Runs an operation that processes the whole state, and so may take long. The machine does not
+    /// count as stalled meanwhile, which would make a leader transfer its leadership.
     fn without_stall_check<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
         let controls = self.machine_mut().instance().factory.controls.clone();
         controls.pause_for(|| work(self))
     }
 
-    /// Commits the machine, but only provisionally during an import. A staged import is not
-    /// durable, so a machine on disk that restarts meanwhile must be built again from the snapshot
-    /// and the log, which contain the import.
+    /// Commits the machine, but only provisionally during an import.
+    ///
+    /// The staging does not survive a restart. After an ordinary commit, a machine on disk would
+    /// resume behind the import's first entries, and never see them again. After a provisional
+    /// commit, it is built again from the snapshot and the log, which contain the import.
     fn save(&self, checkpoint: Checkpoint) -> Result<(), String> {
         self.uncommitted.set(None);
         self.with_machine(|machine| {
@@ -188,6 +198,7 @@ impl<R: Replaceable> Portable<R> {
             None => return self.machine_mut().apply(index, entry),
         };
         self.skip_entry(index)?;
+        // `answer` encodes the step's result for the sender of the import.
         Ok(answer(&self.stage(index, id, step)))
     }
 
@@ -212,6 +223,7 @@ impl<R: Replaceable> Portable<R> {
             Step::Part { offset, .. } if offset > progress.length => {
                 return Err("a part of the import is missing".to_owned());
             }
+            // The part is the next one, because it begins where the data so far ends.
             Step::Part { offset, bytes }
                 if offset == progress.length && !progress.is_sealed && !bytes.is_empty() =>
             {
@@ -228,6 +240,7 @@ impl<R: Replaceable> Portable<R> {
         Ok(())
     }
 
+    /// Returns the machine's active *edition*: the set of rules by which it applies entries.
     fn edition(&mut self) -> u32 {
         self.machine_mut().instance().setting().edition
     }
@@ -240,9 +253,12 @@ impl<R: Replaceable> Portable<R> {
         }
     }
 
-    /// Applies an ordinary entry during an import. If the entry changes the machine's edition (the
-    /// set of rules by which it applies entries), the import is abandoned. Otherwise, a server that
-    /// rebuilds its candidate would migrate it under other rules than the other servers did.
+    /// Applies an ordinary entry during an import, and abandons the import if the entry changes the
+    /// machine's edition.
+    ///
+    /// All servers must build the same candidate. A candidate is migrated to the cluster's version
+    /// under the edition that is active when it is sealed. A server that rebuilt its candidate from
+    /// a later snapshot would use the new edition, whereas the others have used the old one.
     fn apply_beside_import(&mut self, index: Index, entry: &Bytes) -> Result<Bytes, String> {
         let edition = self.edition();
         let outcome = self.machine_mut().apply(index, entry)?;
@@ -261,7 +277,8 @@ impl<R: Replaceable> Portable<R> {
         description: Bytes,
         replace: bool,
     ) -> Result<(), String> {
-        // A delayed `Begin` must neither restart a finished import nor displace a newer one.
+        // A delayed `Begin` must neither restart a finished import nor displace a newer one. An ID
+        // is the log index at which the session was opened, so a newer import has a higher ID.
         let is_finished = self.machine_mut().instance().sessions.is_used(id) == Some(true);
         let has_newer_import =
             self.staging.as_ref().is_some_and(|staging| staging.progress.id > id);
@@ -303,10 +320,13 @@ impl<R: Replaceable> Portable<R> {
         // The decision is the staging to put in place, `None` if there is nothing to do, or a
         // refusal.
         let decision = match sealed_staging {
+            // The candidate was migrated to the version that was active at `Begin`.
             Some(staging) if staging.progress.version != active_version => {
                 Err("the version in force was raised during the import: repeat it".to_owned())
             }
+            // Check again, because the machine may have applied a command since `Begin`.
             Some(staging) => self.check_unused(staging.progress.replace).map(|()| Some(staging)),
+            // The import has not finished, but has no sealed staging either.
             None if is_finished == Some(false) => Err(SUPERSEDED.to_owned()),
             // The entry repeats an earlier `Finish`, or the session has expired.
             None => Ok(None),
@@ -321,9 +341,9 @@ impl<R: Replaceable> Portable<R> {
             }
         }
 
-        // Apply the entry as an empty request, number 1 of the import's session. The session then
-        // remembers its index, so a repeated `Finish` gets the same answer. The request also marks
-        // the machine as used.
+        // Record that the import has finished: apply the entry as request number 1 of the import's
+        // session, with no commands. The session remembers this entry's index, so a repeated
+        // `Finish` gets the same answer. The request also makes `check_unused` fail from now on.
         let outcome = self.machine_mut().apply(index, &wire::request(id, 1, iter::empty()))?;
         let version = self.machine_mut().instance().setting().version;
         Ok(match Outcome::parse(&outcome) {
@@ -337,6 +357,7 @@ impl<R: Replaceable> Portable<R> {
 
     /// Replaces the machine's state with that of the candidate.
     fn replace(&mut self, index: Index, mut staging: Staging<R>) -> Result<(), String> {
+        // This fails if this server could not build its candidate.
         let imported = staging.setting().map_err(|why| {
             format!(
                 "this node cannot finish the import of entry {index}, which every member could \
@@ -364,12 +385,15 @@ impl<R: Replaceable> Portable<R> {
             offset: imported.offset.max(offset),
             ..imported
         };
+        // `resume` sets both the setting and the sessions. Pass the current sessions, to keep them.
         instance.resume(setting, instance.sessions.save_all())?;
 
         // Clients that watch the machine follow it command by command, and no command leads from
-        // the old state to the imported one. So clear the history, so that no watch can continue
-        // past this entry.
+        // the old state to the imported one. So clear the history of commands that they read, so
+        // that no watch can continue past this entry.
         instance.history.begin_after(index);
+
+        // In a simulation, have the invariants checked on the new state.
         instance.factory.observe(&instance.state);
         Ok(())
     }
@@ -488,6 +512,8 @@ impl<R: Replaceable> OpenMachine for Portable<R> {
     }
 
     fn begin_scan(&mut self, index: Index) -> Result<(), String> {
+        // A *scan* hashes all records of the committed state. Commit through `save` first, so that
+        // the commit is provisional during an import.
         self.save(Checkpoint { index, fingerprint: None })?;
         self.machine_mut().begin_scan(index)
     }
@@ -501,8 +527,9 @@ impl<R: Replaceable> OpenMachine for Portable<R> {
     }
 
     fn detach_query(&self, query: &Bytes) -> Result<DetachedQuery, String> {
-        // The worker thread commits the machine before each detached query, but not if the machine
-        // has applied nothing yet. Make that first commit here.
+        // A *detached* query is a long one, which another thread completes. The machine's worker
+        // thread commits the machine before each such query, but not if the machine has applied
+        // nothing yet. Make that first commit here.
         if self.uncommitted.get() == Some(Index(0)) {
             self.save(Checkpoint { index: Index(0), fingerprint: None })?;
         }

@@ -2,8 +2,10 @@
 //! The user's test supplies the properties to check, and *generators*: functions that *draw*
 //! (randomly generate) one command or query at a time.
 //!
+//! Each seed expands to a *world*: a scenario with a cluster, its clients' calls and its faults.
 //! This file has the builder, and its entry point `check_here`. That function runs one world for
-//! each seed, and shrinks the first failure to a short scenario, the [`Counterexample`].
+//! each seed. It then *shrinks* the first failure, by removing the lines that the failure does not
+//! need. The short scenario that remains is reported as a [`Counterexample`].
 //!
 //! | file | contents |
 //! |---|---|
@@ -151,7 +153,9 @@ type CheckResult = Result<Coverage, Counterexample>;
 /// | `JANGADA_SCENARIO=FILE` | only this scenario, with panics and backtraces printed |
 #[must_use = "a simulation does nothing until it is `run`"]
 pub struct Simulation<M: AnyMachine> {
+    /// The generator of commands.
     commands: Draw<M>,
+    /// The generator of queries, or `None` if the clients send only commands.
     queries: Option<Draw<M>>,
     /// Whether a generator receives the `Past`. If so, calls must be generated while a world runs,
     /// instead of in advance.
@@ -328,9 +332,10 @@ impl<M: AnyMachine> Simulation<M> {
     ///
     /// - the new types would misread what the old ones have written, which is checked before any
     ///   world;
-    /// - before the raise, the programs differ in a reply, in the state or in the alarm: by a
-    ///   changed rule, a `Since` field that a rule reads, or a new variant;
-    /// - something is new, and `VERSION` is not raised;
+    /// - before the raise, the programs differ in a reply, in the state or in the alarm. The new
+    ///   program may have changed a rule, used a new enum variant, or read a `Since` field, which
+    ///   snapshots store only from the new version on;
+    /// - the new program has a new rule, field or variant, but not a higher `VERSION`;
     /// - `migrate` panics, is not deterministic, or breaks an invariant.
     ///
     /// The generators produce commands of the new program throughout. Until the raise, leaders
@@ -481,6 +486,8 @@ impl<M: AnyMachine> Simulation<M> {
             machine: self.blueprint(),
             commands: without_past(&self.commands),
             queries: self.queries.as_ref().map(without_past),
+            // A call that depends on the past cannot be generated yet, so its line in the scenario
+            // gets a number as a placeholder.
             numbers_lines: self.uses_past,
         }
     }
@@ -499,6 +506,7 @@ impl<M: AnyMachine> Simulation<M> {
         }
 
         Subject {
+            // A *drawer* calls the generators during a run, for the calls that depend on the past.
             new_drawer: past::new_drawer(self.commands.clone(), self.queries.clone()),
             blueprint: self.blueprint(),
             upgrade: self.upgrade.clone(),
@@ -512,7 +520,9 @@ impl<M: AnyMachine> Simulation<M> {
     /// log to `counts`, for the coverage report.
     fn counting(mut subject: Subject, counts: &Arc<Mutex<Counts>>) -> Subject {
         let counts = counts.clone();
+        // The *shapes* describe the machine's types, and so tell which variant a value is.
         let shapes = Shapes::of::<M>(M::VERSION);
+        // Counting is a review that never finds a failure.
         subject.reviews.push(Arc::new(move |inputs| {
             let counted = Counts::of::<M>(&shapes, inputs)?;
             lock(&counts).add(counted);
@@ -580,8 +590,11 @@ impl<M: AnyMachine> Simulation<M> {
         let scenario = read_scenario_for(file, Some(&subject.blueprint));
         let scenario = scenario.map_err(|failure| io::Error::other(failure.to_string()))?;
 
+        // The map is empty because a file does not say which of its lines begin faults. The pause,
+        // which is in real time, exposes a state machine that reads the system clock.
         let outcome = subject.run(&scenario, BTreeMap::new(), Pause::UntilNextSecond)?;
         let Some(violation) = outcome.violation else {
+            // `None` turns off the coverage warnings: one scenario need not use every command.
             return Ok(Ok(Coverage::new(M::NAME, outcome.tally, lock(&counts).clone(), None)));
         };
         Ok(Err(Counterexample::new(M::NAME, scenario, violation, &Origin::File(file), test)))
@@ -606,8 +619,9 @@ impl<M: AnyMachine> Simulation<M> {
         let expand =
             move |seed, options| World::expand_for(Some(&worker_generators), seed, options);
         let run = move |world: &World| {
-            // Only the first world pauses until the next second of real time, which exposes a state
-            // machine that reads the system clock in whole seconds.
+            // Each world pauses in real time before its log is applied again, which exposes a state
+            // machine that reads the system clock. If the machine reads whole seconds, the pause
+            // must last until the next second. That is slow, so only the first world does it.
             let pause =
                 if world.seed == first_seed { Pause::UntilNextSecond } else { Pause::Short };
             let record = uses_past.then(|| SharedRecord::of_seed(world.seed));
@@ -624,6 +638,7 @@ impl<M: AnyMachine> Simulation<M> {
             if outcome.violation.is_none() {
                 lock(&worker_records).remove(&world.seed);
             }
+            // `CallCounts` is about the file store's locks and commands, so it stays empty.
             Ok((outcome, CallCounts::default()))
         };
 

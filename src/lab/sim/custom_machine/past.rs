@@ -6,12 +6,14 @@
 //! reached, from a random stream that depends on the number. A `Record` keeps the drawn calls, so
 //! that a counterexample can have the JSON filled in.
 //!
-//! A reply may depend on everything before it. For example, a receipt may contain the log index,
-//! which changes when shrinking removes an earlier line. A later command that contains the old
-//! receipt would then be invalid. So whenever shrinking tries a shorter scenario, its lines are
-//! drawn again. Each line gets the same random numbers and the same past as before, except that the
-//! past has the new replies of the lines that remain. A command that used the receipt of some line
-//! then uses that line's new receipt.
+//! A failed scenario is *shrunk* by removing lines, and that can change the replies to the lines
+//! that remain. Suppose that line 5 buys a ticket, the reply is the log index 40, and line 9 uses
+//! ticket 40. Without line 2, the reply might be 39, and line 9 would use an invalid ticket.
+//!
+//! So the lines of each shorter scenario are drawn again. A line gets the same random numbers as
+//! before, and its past lists the same commands, even those whose lines were removed. The only
+//! change is that a new reply replaces the old one. The generator therefore picks the reply to
+//! line 5 again, and line 9 now uses ticket 39.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -207,8 +209,12 @@ impl Record {
         Scenario::new(&scenario.settings(), &statements.collect::<Vec<_>>())
     }
 
-    /// Finds the line that made this call at this log index, or else an unanswered line with the
-    /// same call. Returns it as a numbered line, with the time when it was drawn.
+    /// Finds the numbered line from which `call` was drawn, and returns it with the time of that
+    /// draw.
+    ///
+    /// Several lines may have drawn the same call, so the line whose command was applied at `index`
+    /// is preferred. The record has no index for a query or an unanswered command. For those, the
+    /// first such line with the same call is returned.
     pub(super) fn line_of(
         &self,
         index: Index,
@@ -308,6 +314,8 @@ impl<M: AnyMachine> Drawer for TypedDrawer<M> {
                 record.answered[position] = answered;
                 calls[position] = exchange;
             }
+            // The past stays as it is: the reply is of another kind, or the line had no reply in
+            // the original run.
             _ => {}
         }
     }

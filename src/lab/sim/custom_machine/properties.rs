@@ -47,6 +47,8 @@ pub(super) fn check<M: AnyMachine>(
     let mut before = Specimen::<M>::new()?;
     let mut after = Specimen::<M>::new()?;
     for &(index, input) in inputs {
+        // `take` applies the input. Only a command has a reply; an input may also advance the time
+        // or activate a version.
         let reply = after.take(index, input)?;
         if let Some(reply) = reply
             && let Input::Command(_, command) = input

@@ -39,9 +39,11 @@ pub(super) const PANIC: &str = "panic at ";
 /// The property that a machine on disk violates by returning an error.
 pub(super) const ERROR: &str = "machine_error";
 
-/// How much real time passes before a new copy of the machine applies the log. The pause exposes a
-/// machine that reads the system clock, because the copy then sees another time than the servers
-/// did.
+/// How much real time passes before the linearizability check.
+///
+/// That check applies the log to a new copy of the machine, and compares the copy's replies with
+/// those of the servers. The pause exposes a machine that reads the system clock, because the copy
+/// then sees another time than the servers did.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Pause {
     /// A pause of 2 ms, which exposes a machine that reads the clock in milliseconds or finer
@@ -68,6 +70,7 @@ pub(super) type Review = Arc<dyn Fn(&Inputs<'_>) -> DiskResult<Option<Finding>> 
 /// The state machine under test, with its invariants and properties.
 #[derive(Clone)]
 pub(super) struct Subject {
+    /// Creates the servers' copies of the state machine. They panic if an invariant is broken.
     pub(super) blueprint: Blueprint,
     /// Whether to suppress the output of panics.
     pub(super) is_quiet: bool,
@@ -135,6 +138,7 @@ impl Subject {
         let setup = Setup { faults_by_step, machine, drawer, before_check: Some(before_check) };
 
         // Run the scenario, and catch any panic of the state machine.
+        // `is_upgrade` is set if the scenario has installed the old program.
         let mut log = Vec::new();
         let mut is_upgrade = false;
         let (result, panic) = catch_panics(self.is_quiet, || {
@@ -146,7 +150,8 @@ impl Subject {
             })
         });
         let Some(result) = result else {
-            // A panic has aborted the whole run, so the panic is all there is to report.
+            // A panic has aborted the whole run, so the panic is all there is to report. Even its
+            // virtual time is unknown, and is reported as zero.
             let violation = panic.map(|panic| violation_of(panic, Duration::ZERO));
             let violation = violation.ok_or_else(|| io::Error::other("the simulation panicked"))?;
             let tally = Tally { seeds: 1, ..Tally::default() };
@@ -164,9 +169,13 @@ impl Subject {
             Some(upgrade) if is_upgrade => review(&upgrade.compare),
             _ => None,
         };
-        // A mistake in an upgrade takes precedence, because it is the cause of whatever the servers
-        // have noticed. Next come the violation of the run itself, and then an error or a panic
-        // during the comparison of the two programs. The other reviews run only if nothing failed.
+        // Report the first of these that exists:
+        //
+        // 1. A mistake that the comparison of the old and the new program has found. It comes first
+        //    because it is the cause of whatever the servers have noticed.
+        // 2. The violation of the run itself.
+        // 3. An error or a panic during that comparison.
+        // 4. A failure that one of the other reviews finds. They run only in this last case.
         outcome.violation = match upgrade_finding {
             Some(mistake) if mistake.property.starts_with(UPGRADE) => Some(mistake),
             error_or_panic => outcome
@@ -189,9 +198,16 @@ impl Subject {
     }
 }
 
-/// Restates the violation of a run in the user's terms. The state machine's `error` takes
-/// precedence, then its `panic`, and then the `difference` that an expectation has found. Returns
-/// `None` if there was neither a violation nor a panic.
+/// Restates the violation of a run in the user's terms. Returns `None` if there was neither a
+/// violation nor a panic.
+///
+/// A violation is often only a consequence: a server whose state machine panics stops, and the
+/// cluster then misses a time limit. So the first of these that exists is reported instead:
+///
+/// 1. The `error` that a state machine on disk has returned.
+/// 2. The state machine's `panic`.
+/// 3. The `difference` that an `expect` line has found, if the violation is that two copies of the
+///    machine disagree. It replaces only the violation's text.
 fn restate(
     violation: Option<Violation>,
     panic: Option<Panic>,
@@ -222,6 +238,7 @@ fn restate(
 fn count_calls(runner: &Runner) -> Tally {
     let mut tally = Tally::default();
     for call in runner.machine_calls() {
+        // `call.read` is `None` for a command, and set for a query.
         match (call.outcome, call.read) {
             (MachineOutcome::Answered { .. }, None) => tally.writes += 1,
             (MachineOutcome::Answered { .. }, Some(_)) => tally.reads += 1,

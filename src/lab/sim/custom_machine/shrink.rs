@@ -1,17 +1,25 @@
 //! This module shrinks a failure of a custom state machine to the few calls that cause it.
 //!
-//! A state machine sees nothing of a cluster but commands, queries, times, version activations and
+//! The failure comes from a *world*, a generated scenario with many clients and faults. But a state
+//! machine sees nothing of a cluster except commands, queries, times, version activations and
 //! snapshots. So its bugs also appear in a *sequence*: a scenario that makes the same calls one
-//! after the other, without faults, and at worst with a restore after each command. A sequence runs
-//! fast, and removing one of its lines does not disturb the others. Only a failure that no sequence
-//! reproduces is shrunk as a full cluster scenario.
+//! after the other, without faults. A sequence runs fast, and removing one of its lines does not
+//! disturb the others.
 //!
-//! Three more terms are used below:
+//! `shrink` uses the first of these scenarios that reproduces the failure:
+//!
+//! 1. The plain sequence of calls.
+//! 2. The sequence with an *interlude* after each command: a few lines that make the machine take a
+//!    snapshot and restore it. This exposes bugs in saving and loading the state.
+//! 3. The world itself, with its full cluster.
+//!
+//! Four more terms are used below:
 //!
 //! - A *candidate* is a shortened scenario, which is run to see whether it still fails.
 //! - A *numbered line* is a placeholder for a call that is generated during the run, because it
 //!   depends on earlier replies. A `Record` stores the calls that were generated for such lines.
 //! - The *raise* is the log entry that activates the new version in an upgrade.
+//! - A *difference* is a violation in which two copies of the machine disagree on the same log.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -58,8 +66,9 @@ enum Interlude {
     /// One of three servers receives another's snapshot. Only this makes an on-disk machine import
     /// a snapshot.
     Transfer,
-    /// Until the raise, the only server passes its snapshot to the old program, and then back to
-    /// the new one. After the raise, this is the same as `Restart`.
+    /// Each program of an upgrade reads the other's snapshot. The only server takes a snapshot and
+    /// restarts with the old program, and then takes another and restarts with the new program.
+    /// After the raise, the old program can no longer run, so this is the same as `Restart`.
     Exchange,
 }
 
@@ -75,6 +84,7 @@ enum MachineInput {
 
 /// Runs the candidates of one attempt to shrink.
 struct Trials<'a> {
+    /// The state machine under test, with its checks.
     subject: &'a Subject,
     /// The calls that were generated for the numbered lines of the last failing candidate, if there
     /// are such lines.
@@ -91,7 +101,9 @@ pub(super) fn shrink(
 ) -> io::Result<Shrunk> {
     let FailedWorld { world, violation } = failed;
 
-    // Prefer a sequence, unless the world has never ended or has missed a time limit.
+    // Prefer a sequence, except in two cases. A world that has never ended cannot be run again to
+    // collect its calls. A missed time limit is found by the world's final checks, which a sequence
+    // does not have.
     if !violation.is_endless()
         && !violation.is_about_time()
         && let Some(shrunk) = shrink_as_sequence(subject, generators, failed)?
@@ -104,6 +116,8 @@ pub(super) fn shrink(
     let mut fails_alike = |scenario: &Scenario| {
         trials.reproduce(scenario, Pause::Short, |found| found.is_like(violation))
     };
+    // If a time limit was missed, the shrinker must keep the world's final repairs. Without them,
+    // even a correct cluster would miss the limit.
     let is_about_time = violation.is_about_time();
     let mut shrinker =
         Shrinker::of_world(world, violation, is_about_time, WORLD_RUNS, &mut fails_alike);
@@ -152,6 +166,8 @@ fn shrink_as_sequence(
         else {
             return Ok(None);
         };
+        // The sequence may show a difference through another check than the world did. From here
+        // on, every candidate must fail the same check as the sequence.
         let property = first.property.clone();
         let mut fails_alike = |scenario: &Scenario| {
             trials.reproduce(scenario, pause, |found| found.property == property)
@@ -193,9 +209,11 @@ fn shrink_as_sequence(
 }
 
 impl Trials<'_> {
-    /// Runs a candidate, and returns its violation if that is `wanted`. Numbered lines are first
-    /// generated anew. If that does not reproduce the violation, the candidate is run with the
-    /// previous calls.
+    /// Runs a candidate, and returns its violation if that is `wanted`.
+    ///
+    /// A candidate with numbered lines gets up to two runs. The first generates the calls anew, so
+    /// that they adapt to replies that the removal of lines has changed. If that run does not
+    /// reproduce the violation, the second uses the previous calls, from `self.record`.
     fn reproduce(
         &mut self,
         scenario: &Scenario,
@@ -271,6 +289,8 @@ fn machine_inputs(runner: &Runner, machine: &Blueprint) -> Vec<(Index, MachineIn
             }
             Input::Time(time) => MachineInput::Time(ms(time)),
             Input::Raise(_) => MachineInput::Raise,
+            // `Found` sets the version at which the cluster was bootstrapped. A sequence bootstraps
+            // its own cluster.
             Input::Found(_) => continue,
         };
         inputs.push((index, input));
@@ -302,8 +322,11 @@ fn sequence(
     interlude: Interlude,
     violation: &Violation,
 ) -> Scenario {
+    // The heading names the state machine. For an upgrade, it also starts the cluster with the old
+    // program and at the old version. The sequence then switches to the new program at once.
     let mut statements = generators.heading();
     let uses_time = generators.machine.uses_time();
+    // The machine's time that the sequence has reached, or `None` before the first time is known.
     let mut now = None;
     let mut is_raised = !generators.is_upgrade();
     if !is_raised {
@@ -341,6 +364,7 @@ fn sequence(
             }
             (MachineInput::Call(command), None) => command.clone(),
             (MachineInput::Call(command), Some(record)) => {
+                // Find the numbered line from which this call was generated.
                 let Some((line, time)) = record.line_of(*index, command) else { continue };
                 // If the machine does not use time, the log has no times. The generator may still
                 // have put the time into the command, so advance to when the call was generated.
@@ -376,6 +400,8 @@ impl Interlude {
         match self {
             Self::Nothing | Self::Restart | Self::Exchange => vec![Setting::Servers(1)],
             Self::Transfer => {
+                // Keep no entries that a snapshot covers, so that a follower that lags by a single
+                // entry needs the snapshot.
                 let snapshots = Snapshots { keep: 0, ..Snapshots::default() };
                 vec![Setting::Servers(3), Setting::Snapshots(snapshots)]
             }
@@ -385,6 +411,8 @@ impl Interlude {
     /// Returns the statements that follow each command. `is_raised` is `false` while the new
     /// version of an upgrade is not active yet.
     fn statements(self, is_raised: bool) -> Vec<Statement> {
+        // Below, `wait(10)` gives a snapshot time to be written. `progress()` commits a new entry,
+        // and so waits until the cluster works.
         let snapshot = Statement::Try(Order::Snapshot(Servers::All));
         let crash = |id| Statement::Try(Order::Crash(ServerId(id).into()));
         let recover = |id| Statement::Try(Order::Recover(ServerId(id).into()));

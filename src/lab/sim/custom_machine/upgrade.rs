@@ -5,10 +5,20 @@
 //! versions run. The direct comparison finds the first command that differs, and can report the
 //! cause.
 //!
-//! The *raise* is the log entry that activates the new version. Until then, both programs must
-//! behave identically. A `Specimen` is a standalone copy of a state machine, outside any cluster.
-//! `Shapes` describes the serialized types of a state machine. A `Since` field of the state is
-//! stored only from a certain version on, and a `Before` field only until a certain version.
+//! These terms are used below:
+//!
+//! - A *program* is one build of the state machine, with its own `VERSION`. The cluster has one
+//!   *active* version, which stays the old one for a while after the new program is installed.
+//! - The *raise* is the log entry that activates the new version. Until then, both programs must
+//!   behave identically.
+//! - A *rule* is any logic of the state machine, such as what a command does.
+//! - An *input* is something that the log gives a state machine: a command, an advance of the time,
+//!   or the activation of a version.
+//! - A `Specimen` is a standalone copy of a state machine, outside any cluster. Its method `take`
+//!   applies one input, and `stored` returns what a snapshot of it would contain.
+//! - `Shapes` describes the serialized types of a state machine. The shapes depend on the active
+//!   version, because a `Since` field of the state is stored only from a certain version on, and a
+//!   `Before` field only until a certain version.
 
 use std::sync::Arc;
 
@@ -65,6 +75,7 @@ pub(super) struct Upgrade {
 
 impl Upgrade {
     pub(super) fn new<Old: AnyMachine, New: AnyMachine>() -> Self {
+        // Both shapes are for the old version, which is active while the programs are compared.
         let shapes = [Shapes::of::<Old>(Old::VERSION), Shapes::of::<New>(Old::VERSION)];
         let compare = Arc::new(move |inputs: &Inputs<'_>| compare::<Old, New>(&shapes, inputs));
         Self { old: Blueprint::of::<Old>(), check_types: check_types::<Old, New>, compare }
@@ -97,8 +108,9 @@ fn check_types<Old: AnyMachine, New: AnyMachine>() -> Option<Finding> {
         return Some(OTHER_TYPES.with(&evidence));
     }
 
-    // If the stored state would change in some later version, a field refers to a version that the
-    // new program never reaches.
+    // The stored state must have its final shape at the new program's own version. For example, a
+    // program of version 2 would never store a `Since` field of version 3. Such a field shows in
+    // the shapes of the highest possible version.
     if Shapes::of::<New>(version) != Shapes::of::<New>(u32::MAX) {
         let evidence = format!("A `Since` or a `Before` names a version above {version}.");
         return Some(LOW_VERSION.with(&evidence));
@@ -131,7 +143,8 @@ enum Treatment {
     /// The second copy is restored from its own snapshot, which resets any field that is not
     /// stored.
     Restore,
-    /// The active version of both copies is set to this value, without a migration.
+    /// The active version of both copies is set to this value, without a migration. This turns on
+    /// the rules that are meant for that version.
     Pretend(u32),
 }
 
@@ -173,6 +186,8 @@ fn compare<Old: AnyMachine, New: AnyMachine>(
     // Find the first input on which the programs differ.
     let is_same_version = New::VERSION == Old::VERSION;
     let Some(found) = first_difference::<Old, New>(inputs, Treatment::Nothing)? else {
+        // The programs agree. If their versions are equal, that may be only because the new rules
+        // wait for a higher version, which never becomes active.
         return if is_same_version { unreachable_rule::<Old, New>(inputs) } else { Ok(None) };
     };
     let inputs = &inputs[..found.input_count];
@@ -188,8 +203,13 @@ fn compare<Old: AnyMachine, New: AnyMachine>(
 
     let (mut mistake, evidence) = describe_difference::<Old, New>(shapes, &found);
 
-    // Look for a more specific cause. A difference that disappears when the state is restored
-    // before each input comes from a field that is not stored yet.
+    // Look for a more specific cause:
+    //
+    // - If the versions are equal, or a new command has reached the log before the raise, the new
+    //   program needs a higher `VERSION`.
+    // - If the difference disappears when the new program is restored from its snapshot before each
+    //   input, it comes from a `Since` field. Such a field is not stored yet, so a restore resets
+    //   it.
     if is_same_version || is_unknown_command {
         mistake = LOW_VERSION;
     } else if first_difference::<Old, New>(inputs, Treatment::Restore)?.is_none() {
@@ -210,6 +230,7 @@ fn describe_difference<Old: AnyMachine, New: AnyMachine>(
             format!("The old program cannot read {call}, and stops at its entry.")
         }
         DifferenceKind::Replies([before, now]) => {
+            // `before` is the old program's reply, and `now` is the new program's.
             if old.reply().lacks_variant_of(now) {
                 mistake = NEW_VARIANT;
             }
@@ -312,6 +333,8 @@ fn first_difference<A: AnyMachine, B: AnyMachine>(
                     format!("`propose {}`", to_json::<B::Command>(command))
                 }
                 Input::Raise(version) => format!("the migration to version {version}"),
+                // An advance of the time calls `wake` if an alarm is due. `Found` only sets the
+                // version, and so never causes a difference.
                 Input::Found(_) | Input::Time(_) => "a call of `wake`".to_owned(),
             };
             Ok(Some(Difference { input_count, call, kind }))
@@ -326,6 +349,7 @@ fn first_difference<A: AnyMachine, B: AnyMachine>(
             Treatment::Nothing => {}
             Treatment::Restore => second.restore()?,
             Treatment::Pretend(version) => {
+                // `Found` is the input that bootstraps a cluster. It only sets the active version.
                 first.take(index, Input::Found(version))?;
                 second.take(index, Input::Found(version))?;
             }
@@ -343,7 +367,8 @@ fn first_difference<A: AnyMachine, B: AnyMachine>(
         }
 
         // Compare the states and the alarms only if the input has run the state machine's code. For
-        // example, an advance of the time runs nothing unless an alarm is due.
+        // example, an advance of the time runs nothing unless an alarm is due. `calls` counts the
+        // calls of `apply`, `wake` and `migrate`.
         if first.calls() > calls_before {
             let version = first.context().version();
             let first_state = first.stored(version)?;

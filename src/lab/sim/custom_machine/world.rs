@@ -1,4 +1,5 @@
-//! Adapts a simulated world, which is generated for the file store, to a custom state machine.
+//! A *world* is the scenario that the simulation generates from a seed. It is generated for the
+//! file store, and this module adapts it to a custom state machine:
 //!
 //! - The file store's `clients` statements are replaced by one line for each call, so that the
 //!   scenario can run without the generators.
@@ -31,11 +32,13 @@ use crate::sim::random::{SimRng, ms};
 
 /// The minimum rate, in calls per second, of the calls that replace one `clients` statement.
 const MIN_RATE: f64 = 15.0;
-/// The maximum rate, in calls per second, of the calls that replace one `clients` statement. A
-/// client waits for an answer before its next call, whereas these calls start in the background on
-/// a fixed schedule. At the clients' nominal rate, they would only pile up.
+/// The maximum rate, in calls per second, of the calls that replace one `clients` statement.
+///
+/// Four clients that pause for 4 ms between calls have a *nominal* rate of 1,000 calls per second.
+/// They make fewer, because each waits for an answer before its next call. The calls that replace
+/// them start in the background on a fixed schedule, and at the nominal rate would only pile up.
 const MAX_RATE: f64 = 50.0;
-/// The most calls that replace a short burst of clients.
+/// The most calls that replace a *burst*, which is a `clients` statement that runs only briefly.
 const BURST_CALLS: u64 = 16;
 /// The mean time between two restarts from a snapshot.
 const RESTART_EVERY: Duration = Duration::from_millis(1500);
@@ -73,9 +76,11 @@ pub(crate) struct Adapter<'a> {
 }
 
 impl Generators {
-    /// Returns the first lines of a scenario, which name the state machine. For an upgrade, they
-    /// also install the old program and make a call. A cluster's first call activates the version
-    /// of the program that it runs at that moment, so this starts the cluster at the old version.
+    /// Returns the first lines of a scenario, which name the state machine.
+    ///
+    /// An upgrade must start at the old version. A cluster takes its first version from the program
+    /// that handles its first call. So for an upgrade, these lines also install the old program and
+    /// make a call.
     pub(crate) fn heading(&self) -> Vec<Statement> {
         let mut lines = vec![Statement::Machine(self.machine.name().to_owned())];
         if self.is_upgrade() {
@@ -181,7 +186,7 @@ impl Adapter<'_> {
         };
 
         // The upgrade begins after 10 to 25 % of the run, and ends after 50 to 75 %. The rounds
-        // share that time equally. `percent` and `end` are in milliseconds.
+        // share that time equally. `percent` is 1 % of the run. It and `end` are in milliseconds.
         let percent = time.as_millis() as u64 / 100;
         let mut at = ms(self.rng.within(10, 25) * percent);
         let end = self.rng.within(50, 75) * percent;
@@ -212,9 +217,8 @@ impl Adapter<'_> {
         }
     }
 
-    /// Stops or crashes servers, and restarts them with `program` within `within` milliseconds.
-    /// They often restart from a snapshot that the other program has written: their own, or the
-    /// leader's.
+    /// Stops or crashes servers, and restarts them with `program` at most `within` milliseconds
+    /// after `at`.
     fn replace(
         &mut self,
         script: &mut ScenarioBuilder,
@@ -225,8 +229,12 @@ impl Adapter<'_> {
     ) {
         let stop_at = at + ms(within / 8);
         let restart_at = at + self.rng.millis(within / 8, within);
+
+        // Often make `program` read a snapshot that the other program has written.
         match self.rng.below(3) {
+            // The servers take a snapshot before they stop, and restart from it.
             0 => script.order(at, Order::Snapshot(servers.clone())),
+            // The leader compacts its log, so that the servers may need its snapshot to catch up.
             1 => script.order(restart_at, Order::Snapshot(Servers::Leader)),
             _ => {}
         }
@@ -253,6 +261,7 @@ impl Adapter<'_> {
         let adapt = |statement| match statement {
             // Once all calls have finished, jump far ahead so that alarms become due. No command
             // carries the new time into the log, so the leader must wake the machine by itself.
+            // `Woken` expects that no alarm stays overdue.
             Statement::Wait(Wait::Jobs) if uses_time => {
                 vec![statement, jump(MAX_DURATION), Statement::Expect(Expectation::Woken)]
             }

@@ -56,6 +56,8 @@ pub fn explain_live(
     }
 
     // The real run has not recorded what the logs contained earlier. Two questions depend on that.
+    // The one about an overwritten entry is answered by `restage`, from a replay that repeats the
+    // real run's elections. The one about an uncommitted entry can be asked only about the present.
     if let AnyQuestion::Overwritten(..) = inquiry.question {
         return restage::explain(given_up, &live, inquiry.question, at);
     }
@@ -86,6 +88,7 @@ pub fn explain_live(
         observation.statuses.clear();
     }
 
+    // The replay receives `at` as its present time, so the inquiry needs no time of its own.
     let inquiry = AnyInquiry { at: None, ..*inquiry };
     if let Some(lines) = &mut lines {
         // The replay starts every line at its recorded time, so `wait` lines are not needed.
@@ -116,6 +119,8 @@ pub fn explain_live(
         },
         None => None,
     };
+
+    // Combine the real run's symptom with the replay's answer. Without one, no cause is named.
     Ok(symptom.into_answer(answer, &observation, timing))
 }
 
@@ -158,6 +163,7 @@ fn replay_with_forced_leader(
     mut lines: Vec<(Time, String)>,
     replay: impl Fn(&[(Time, String)], Option<usize>) -> io::Result<Option<Answer>>,
 ) -> io::Result<Option<Answer>> {
+    // Find the leader that the symptom is about, and when it was elected in the real run.
     let (leader, elected) = match *symptom {
         Symptom::LostLeadership { server, since, .. } => (server, Some(since)),
         Symptom::NoLeader { last: Some(last), since, .. } => {

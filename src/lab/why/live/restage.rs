@@ -84,6 +84,7 @@ fn non_blocking(line: &str) -> Option<String> {
         Ok(Some(Statement::Wait(_))) => None,
         Ok(Some(Statement::Expect(expectation))) => {
             let (Unknown(call) | Refused { call, .. }) = expectation else { return None };
+            // The prefix `&` runs a call in the background.
             Some(format!("& {call}"))
         }
         Ok(Some(Statement::File { call, .. })) => Some(format!("& {call}")),
