@@ -2,6 +2,10 @@
 //! An operator can therefore list calls of the state machine that every server must skip. A `Skip`
 //! identifies one such call, and `Skips` is one server's list of them. `Skips` also writes the
 //! advice that the operator sees when a call fails.
+//!
+//! One log entry can cause several calls of the application's code: `wake` if the state machine's
+//! alarm is due, `apply` for each command, or `migrate` if the entry raises the version. A call's
+//! *place* says which of the entry's calls it is.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -22,8 +26,8 @@ use serde::{Deserialize, Serialize};
 pub struct Skip {
     /// The log index of the entry that makes the call.
     index: u64,
-    /// The number of the command in its entry, from 1. Place 0 is `wake`, and in an entry that
-    /// raises the version, place 1 is `migrate`.
+    /// Which call of the entry this is. Place 0 is `wake`, and the entry's commands have the places
+    /// from 1 on. An entry that raises the version has no commands, and its place 1 is `migrate`.
     place: usize,
     /// A hash of the entry's bytes, `index` and `place`. It ensures that a mistyped skip, or a skip
     /// copied from another cluster, matches no call.
@@ -36,7 +40,8 @@ pub struct Skips {
     all: Mutex<BTreeSet<Skip>>,
     /// The length of `all`, which can be read without taking the lock.
     count: AtomicUsize,
-    /// Whether another binary has applied the current entry without a panic.
+    /// Whether the entry that is being applied has been applied successfully before, by another
+    /// binary of the application. That happens when a server replays its log after an upgrade.
     is_applied_before: AtomicBool,
     /// The file in which an operator lists the skips, if the server has one.
     file: OnceLock<PathBuf>,

@@ -14,9 +14,12 @@
 //! - Format 1 suffices for a state machine at version 1 that has never used the leader's time.
 //!   Release 0.1.0 (2026-12-26) can read it.
 //! - Format 2 adds the setting.
-//! - Format 3 adds the offset that `Context::index` adds to the log index. It is needed only after
-//!   a restore or a salvage.
-//! - Format 4 adds the edition. Only a state machine [on disk](crate::disk) uses it.
+//! - Format 3 adds the offset that `Context::index` adds to the log index. The offset is needed
+//!   only in a cluster that was restored from a backup or salvaged from a data directory. It keeps
+//!   the application from seeing an index of the earlier cluster again.
+//! - Format 4 adds the *edition*, which is the version of the rules by which one of jangada's own
+//!   state machines, such as SQLite, applies entries. Only a state machine [on disk](crate::disk)
+//!   uses it.
 
 use bytes::Bytes;
 use jangada_engine::StateSnapshot;
@@ -39,6 +42,7 @@ pub(crate) const FORMAT: u8 = 4;
 pub(crate) struct Head {
     /// The name of the state machine.
     pub(crate) machine: String,
+    /// The most recent hash of the state, and how many commands may pass until the next one.
     pub(crate) hash: LastHash,
     pub(crate) sessions: Vec<SavedSession>,
     /// The length of the encoded state.

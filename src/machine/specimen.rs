@@ -21,7 +21,7 @@ use crate::wire::{self, Item, Message};
 /// One step that an entry makes a state machine take. An entry may contain several.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Input<'a> {
-    /// The cluster is bootstrapped at this version.
+    /// The cluster is founded (bootstrapped), and its state machine begins at this version.
     Found(u32),
     /// The log's time advances to at least this many milliseconds since the Unix epoch.
     Time(u64),
@@ -57,6 +57,8 @@ pub fn inputs<'a>(log: impl Iterator<Item = (Index, &'a [u8])>) -> Vec<(Index, I
                 if !is_new {
                     continue;
                 }
+                // Record the request, so that its retries are recognized. No client waits for the
+                // outcome, so an empty one is saved.
                 sessions.record(session, serial, &[]);
                 for (place, command) in commands.enumerate() {
                     if let Item::Value(command) = command {
@@ -86,7 +88,8 @@ pub fn to_json<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> String {
     value::to_json::<T>(bytes)
 }
 
-/// Returns `context` with another active edition, for a test.
+/// Returns `context` with another active edition, for a test. An *edition* is a version of the
+/// rules by which one of jangada's own state machines, such as SQLite, applies entries.
 pub fn at_edition<M>(mut context: Context<M>, edition: u32) -> Context<M> {
     context.setting.edition = edition;
     context
@@ -106,6 +109,7 @@ impl<M: AnyMachine> Specimen<M> {
     /// temporary directory.
     pub fn new() -> DiskResult<Self> {
         let context = Context::of(Setting { edition: M::EDITION, ..Setting::default() });
+        // `M::handling()` has the functions that differ between a state in memory and one on disk.
         Ok(Self { housed: (M::handling().open)()?, context, calls: 0 })
     }
 

@@ -25,6 +25,7 @@ use crate::machine::factory::MachineFactory;
 /// It then opens a copy of the state machine in a temporary directory, and panics on any error.
 pub struct Unopened<M> {
     opener: Arc<dyn MachineOpener>,
+    /// The data that the server shares with the real state machine, such as its active version.
     controls: Arc<Controls>,
     /// The copy that serves direct calls, such as `apply` and `query`. The first such call opens
     /// it.
@@ -56,6 +57,7 @@ impl<M: AnyMachine> Unopened<M> {
 
     fn open_copy(&self) -> TemporaryCopy {
         let directory = or_panic(self.opener.temporary_directory());
+        // The copy belongs to no cluster, so it gets the nil UUID as its cluster's UUID.
         let machine = or_panic(self.opener.open((*directory).as_ref(), Uuid::nil()));
         TemporaryCopy { machine, _directory: directory }
     }

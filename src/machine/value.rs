@@ -96,6 +96,7 @@ fn explain(error: postcard::Error) -> String {
 /// Parses JSON as a command or query of type `T`, and encodes that value with postcard.
 pub(crate) fn from_json<T: Serialize + DeserializeOwned>(json: &str) -> Result<Bytes, String> {
     let value: T = serde_json::from_str(json).map_err(|error| error.to_string())?;
+    // With `true`, the value is always checked to decode again unchanged.
     encode_request(&value, true).map(Bytes::from).map_err(|error| error.to_string())
 }
 

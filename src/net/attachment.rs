@@ -25,13 +25,16 @@ pub enum Attachment {
 /// lost. Any of them may be lost.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Audit {
-    /// The hash of the sender's state after an entry.
+    /// The hash of the sender's state after an entry. The leader sends it to compare the servers'
+    /// states. A server that has no hash for the leader's entry responds with a `State` for its own
+    /// last applied entry.
     State {
         /// The index of the entry.
         index: Index,
         /// The hash of the state.
         hash: u64,
-        /// Whether the receiver must answer even if it has the same state.
+        /// Whether the receiver must answer even if it has the same state. The answer is its vote
+        /// on which state is correct, and is unrelated to Raft's elections.
         vote: bool,
     },
     /// Answers `State`: after the entry at this index, the sender's state has the same hash.

@@ -45,8 +45,9 @@ pub(crate) enum Stage {
     /// The end may change its charter, because it has no data of any cluster yet.
     #[default]
     Open,
-    /// The end must keep its charter, because it has already used it: for log entries, in an
-    /// election, or in an answer.
+    /// The end must keep its charter, because it depends on that bootstrap: it has won the first
+    /// election, or has accepted log entries, a request for its vote or the answer to a call from
+    /// the running cluster.
     Final,
     /// The end has announced no status, like the servers of older releases. It is unknown whether
     /// its log is empty.
@@ -109,9 +110,12 @@ impl BootstrapStatus {
         !self.is_open() && !other.is_open() && self.id() != other.id()
     }
 
-    /// Returns whether the two ends may vote for each other in the first election. They must have
-    /// the same charter, which lists both of their disks, or else both have a charter without a
-    /// bootstrap ID.
+    /// Returns whether the two ends may vote for each other in the first election. That is so in
+    /// two cases:
+    ///
+    /// - They have the same charter, and it lists both of their disks.
+    /// - Each has a charter without a bootstrap ID, because an older release takes part in the
+    ///   bootstrap.
     pub(crate) fn bootstraps_with(&self, other: &Self) -> bool {
         let (Some(own_charter), Some(other_charter)) = (&self.charter, &other.charter) else {
             return false;

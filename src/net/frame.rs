@@ -110,16 +110,17 @@ impl FrameReader {
     /// Reads once from `stream` into the buffer. Returns the number of bytes read, which is 0 at
     /// the end of the stream.
     pub(super) async fn fill(&mut self, stream: &mut (impl AsyncRead + Unpin)) -> io::Result<u64> {
-        // Growing the buffer copies its contents, so avoid growing it while it holds many bytes. In
-        // particular, near the end of a large frame, use up even a small spare capacity.
+        // Growing the buffer copies its contents. So a nearly full buffer is grown only if it holds
+        // few bytes. One that holds many, such as most of a large frame, is filled completely
+        // first.
         let pending = self.buffer.len();
         let spare = self.buffer.capacity() - self.buffer.len();
         let is_nearly_full = spare < MIN_SPARE_CAPACITY;
         let is_cheap_to_copy = pending < MIN_SPARE_CAPACITY;
         if spare == 0 || (is_nearly_full && is_cheap_to_copy) {
-            // The codec grows the buffer to fit a whole frame as soon as it knows the length. If
-            // the next frame is likely to be large, read only a little, so that little is copied
-            // then.
+            // As soon as the codec has read a frame's length, it grows the buffer to fit the whole
+            // frame, which copies the bytes that were read so far. If the next frame is likely to
+            // be large, reserve only a little now, to keep that copy small.
             let additional = if self.was_large { MIN_SPARE_CAPACITY } else { READ_BYTES };
             self.buffer.reserve(additional);
         }

@@ -7,19 +7,32 @@
 //! little-endian. Up to here, a greeting is the same in every version. The rest of a greeting is a
 //! [`Hello`], and the rest of a reply is a [`Reply`], both in postcard's wire format.
 //!
-//! Optional fields follow, in the order below. Later releases may append more fields, which this
-//! release ignores. Fields 2 to 4 form the `Appendix`.
+//! # Optional fields
 //!
-//! 1. **The initial members** of the cluster, in the greeting of a server that knows them. The list
-//!    is empty if the sender does not know them but has further fields to send.
-//! 2. **The newest feature level** that the sender understands (`peers/level.rs`). A welcome is
-//!    followed by the level of the accepting server.
-//! 3. **The name of the state machine** (`peers/machine.rs`). A client that works with any state
-//!    machine sends an empty name. If the greeting has a name, the reply has a level and a name
-//!    too, provided that it is a welcome or a refusal because of the state machine.
-//! 4. **The bootstrap status** (`peers/bootstrap/`). A welcome may have a status only if the
-//!    greeting has one. A refusal because of the bootstrap ID always has a status. A sender with a
-//!    status but without a name fills the name's field with bytes that are not UTF-8.
+//! Releases extend the handshake by appending optional fields, and a receiver ignores the fields
+//! that it does not know. A greeting can have these fields, in this order:
+//!
+//! 1. **The initial members** of the cluster, if the sender is a server that knows them.
+//! 2. **The newest feature level** that the sender understands. A feature level is a version of the
+//!    commands and snapshots that a cluster may use (`peers/level.rs`).
+//! 3. **The name of the sender's state machine** (`peers/machine.rs`). A client that works with any
+//!    state machine sends an empty name.
+//! 4. **The bootstrap status**, which tells two clusters apart that were started from the same
+//!    configuration (`peers/bootstrap/`).
+//!
+//! Only its position identifies a field. So a sender can leave out fields at the end, but must fill
+//! a gap with a placeholder: an empty list for the initial members, and bytes that are not UTF-8
+//! for the name.
+//!
+//! Fields 2 to 4 form the `Appendix`. A reply can have an appendix too, which describes the
+//! accepting server. Its contents depend on the reply:
+//!
+//! - A welcome has the server's feature level. It has a name only if the greeting has a name, and a
+//!   status only if the greeting has a status.
+//! - A refusal because of different state machines has the level and the name, if the greeting has
+//!   a name.
+//! - A refusal because of different bootstraps always has the level and the status.
+//! - Other refusals have no appendix.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -111,6 +124,7 @@ pub(super) struct Appendix {
     pub(super) level: u32,
     /// The state machine that the sender declares.
     pub(super) claim: Claim,
+    /// The sender's bootstrap status. The stage `Unannounced` stands for a missing field.
     pub(super) status: BootstrapStatus,
 }
 

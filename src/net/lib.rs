@@ -6,7 +6,7 @@
 //! are frames (`frame.rs`), their contents (`packet.rs`, wire version 1, byte by byte), and the
 //! handshake in which both ends of a connection identify themselves (`handshake.rs`).
 //!
-//! Two servers have four connections: each connects to the other once for the protocol, and once
+//! Two servers have four connections: each connects to the other once for Raft messages, and once
 //! for large transfers. The connections follow these rules:
 //!
 //! - Sending never blocks, and any message may be lost.
@@ -14,14 +14,15 @@
 //!   A heartbeat may therefore wait behind a large frame of entries. Both ends can tell that such a
 //!   frame is still in transit, so that the delay does not make an election timer fire.
 //! - A client's call has exactly one outcome: a response, a refusal, or *unknown*.
-//! - A server announces its feature level before it sends anything else, and the receiver stores
-//!   that level on its disk before it reads further. Older binaries are refused at that point, so
-//!   no binary ever receives an entry that it does not understand.
+//! - No binary ever receives an entry that it does not understand. The version of the entries that
+//!   a cluster may use is its *feature level*. A server announces that level before it sends
+//!   anything else, and the receiver stores it on its disk before it reads further. A binary that
+//!   is too old for the level is refused.
 //! - Both ends send the name of their state machine, which each data directory also records. They
 //!   refuse the connection if the names differ.
-//! - The initial members of a cluster agree on a random ID before the first vote. Only pre-votes
-//!   pass between servers that do not have the same ID, so Raft never sees the log of a cluster
-//!   that was bootstrapped again.
+//! - A cluster that is bootstrapped a second time never mixes its log with that of the first. The
+//!   initial members agree on a random *bootstrap ID* before the first vote. Servers with different
+//!   IDs refuse each other, and only pre-votes pass until two servers have the same ID.
 //! - The handshake begins with the same fields in every version. With TLS, a certificate must prove
 //!   each identity.
 

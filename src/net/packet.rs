@@ -20,6 +20,9 @@
 //! | 11 | a bootstrap status, only to an end that has sent its own (`peers/bootstrap/`) | |
 //! | 12 | a report, only to a server that understands feature level 6 (`peers/report.rs`) | |
 //!
+//! A *call* is a client's write or read. Its number is chosen by the sender, and repeated in the
+//! response. A *report* is what a server tells the others about itself, such as its free space.
+//!
 //! Decoding does not copy the raw bytes: they share the memory of their frame.
 
 use std::sync::Arc;

@@ -67,9 +67,9 @@ pub(crate) enum Question {
     /// of a schema only from the values that it meets while it encodes the state for the export.
     /// The answer is therefore `None` until the first chunk is ready.
     Describe(Bytes),
-    /// Asks whether the server makes `Context::index` jump ahead at an import, so that no index of
-    /// the backed-up cluster is repeated. Any answer means yes, because release 0.1.1, which does
-    /// not do so, does not understand the question.
+    /// Asks whether the server makes `Context::index` jump ahead at an import. The jump keeps the
+    /// application from seeing an index of the backed-up cluster again. Release 0.1.1 makes no such
+    /// jump, and does not understand this question. So any answer means yes.
     Renumbers,
 }
 
@@ -129,6 +129,7 @@ pub(crate) fn describe_step(entry: &[u8]) -> Option<&'static str> {
 /// Encodes the answer to a question.
 pub(crate) fn answer<T: Serialize>(result: &Result<T, String>) -> Bytes {
     let mut outcome = Vec::new();
+    // A query has no log entry, so its outcome has the index 0.
     Outcome::done(Index(0)).put(&mut outcome);
     wire::put_result(result, &mut outcome);
     outcome.into()

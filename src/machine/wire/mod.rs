@@ -3,12 +3,27 @@
 //! application's encoded commands, queries, replies and answers. The format is also stored on disk,
 //! because entries are kept in logs, and outcomes in snapshots.
 //!
-//! Format 2 adds entries for times and versions; all other messages keep format 1. So binaries of
-//! release 0.1.0 (2026-12-26) understand a state machine that uses neither times nor versions. They
-//! stop at the first entry of format 2.
-//!
 //! Every message and outcome begins with three bytes: the magic 0x7f, the format and the *kind*.
-//! Kinds 0, 4 and 5 of format 2 are prefixes, which wrap another message.
+//! Most messages have format 1. Format 2 is only for the entries that set one of these values:
+//!
+//! - The *time*, which is read from the leader's clock, so that all servers see the same time.
+//! - The *version* of the application's state machine.
+//! - The *edition*, which is the version of the rules by which one of jangada's own state machines,
+//!   such as SQLite, applies entries.
+//! - A minimum for `Context::index`, the number by which the application knows an entry. That
+//!   number jumps ahead after a restore or a salvage, so that no number of the earlier cluster is
+//!   repeated.
+//!
+//! Binaries of release 0.1.0 (2026-12-26) stop at the first entry of format 2, which they cannot
+//! read. They can still run a state machine that sets none of these values.
+//!
+//! Kinds 0, 4 and 5 of format 2 are prefixes, which wrap another message. An entry with several
+//! prefixes has them in this order: index, time, edition.
+//!
+//! In the grammar, `x*` is any number of `x`, and `x?` is an optional `x`. A *session* is the
+//! cluster's record of one client's requests, and `serial` numbers the requests of a session. A
+//! *long* query is one that the server runs on a separate thread. Other modules parse the messages
+//! whose body is shown as `...`.
 //!
 //! ```text
 //! message = 0x7f, 1,      ( 0, name                     an entry that opens a session
@@ -40,6 +55,13 @@
 //!         | 3 + length, bytes     a value, by postcard
 //! name    = length, bytes
 //! ```
+//!
+//! The item 2 also begins the report of a failed query. The next item is then a value with the
+//! error message, and a third item says how the query failed:
+//!
+//! - If there is no third item, the query panicked.
+//! - If it is 0, the query returned an error.
+//! - If it is 1, the query's answer was lost.
 //!
 //! Numbers are postcard's varints. No command or answer of the file store begins with 0x7f.
 
@@ -124,7 +146,8 @@ pub enum Outcome<'a> {
 /// One command, reply, query or answer in a message, or the reason why it is missing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Item<'a> {
-    /// The command or query could not be decoded, was blanked out by the leader, or was skipped.
+    /// The command or query was not executed. Either the server could not decode it, the leader had
+    /// replaced it by this item before appending the entry, or an operator has had it skipped.
     Unreadable,
     /// The result exceeds the size limit.
     TooLarge,
@@ -225,7 +248,8 @@ pub(crate) fn with_edition(edition: u32, entry: &[u8]) -> Bytes {
     encode_second_format(5, edition.into(), entry)
 }
 
-/// Returns the entry that raises the active edition.
+/// Returns the entry that raises the active edition. An edition prefix must wrap a message, so it
+/// wraps a tick, which has no effect of its own.
 pub fn raise_edition(edition: u32) -> Bytes {
     with_edition(edition, &TICK)
 }
@@ -278,7 +302,7 @@ fn encode_second_format(kind: u8, number: u64, rest: &[u8]) -> Bytes {
 }
 
 /// Returns whether a message that `Message::parse` has rejected comes from a later release, judging
-/// by its format number.
+/// by its format number. That includes a message of format 2 whose kind this release does not know.
 pub(crate) fn is_newer(bytes: &[u8]) -> bool {
     matches!(bytes, [MAGIC, format, ..] if *format > FORMAT)
 }

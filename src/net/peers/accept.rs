@@ -292,8 +292,8 @@ async fn handshake(
 /// Replies to a greeting with a welcome or a refusal, depending on `admission`.
 ///
 /// `own_claim` is the state machine that this server declares, and `greeting` has the optional
-/// fields of the greeting. These fields show what the other end understands, and the reply has no
-/// other optional fields.
+/// fields of the greeting. An older release sends fewer of these fields, so they show which fields
+/// the other end can read in the reply's *appendix*, which holds the optional fields of a reply.
 async fn send_welcome_or_refusal(
     shared: &Shared,
     stream: &mut Box<dyn ByteStream>,
@@ -305,19 +305,24 @@ async fn send_welcome_or_refusal(
     // Name this server's state machine only if the greeting has such a field, too.
     let claim = if greeting.claim == Claim::Nothing { Claim::Nothing } else { own_claim };
     let has_claim = claim != Claim::Nothing;
+    // `Claim::Nothing` and `BootstrapStatus::unannounced()` stand for fields that are not sent.
     let new_appendix = |claim, status| Appendix { level: NEWEST_LEVEL, claim, status };
 
     match admission {
+        // A welcome needs an appendix only if the other end can use one of its fields.
         Ok(Admission { peer, bootstrap, .. }) => {
             let knows_bootstraps = greeting.status.stage != Stage::Unannounced;
             let bootstrap = if knows_bootstraps { bootstrap.as_ref() } else { None };
             let knows_levels = peer.is_some() && greeting.level > FIRST_LEVEL;
             let needs_appendix = knows_levels || has_claim || bootstrap.is_some();
 
+            // `told` returns this server's own status, as it was when the connection was admitted.
             let status = bootstrap.map_or_else(BootstrapStatus::unannounced, LinkBootstrap::told);
             let appendix = needs_appendix.then(|| new_appendix(claim, status));
             reply(stream, &Ok(Welcome { version }), appendix).await?;
         }
+        // `ConnectionRefused` has no variants for the next two errors, so `why.refusal` borrows
+        // other variants. The appendix lets the other end work out the real reason.
         Err(AcceptError::Machine { why, .. }) => {
             let appendix = has_claim.then(|| new_appendix(claim, BootstrapStatus::unannounced()));
             reply(stream, &Err(why.refusal()), appendix).await?;
@@ -336,6 +341,7 @@ async fn send_welcome_or_refusal(
             refuse(stream, ConnectionRefused::Version { oldest, latest }).await?;
         }
         Err(AcceptError::Refused { why, .. }) => refuse(stream, why.clone()).await?,
+        // The remaining errors occur before a greeting is decoded, so `admit` never returns them.
         Err(_) => {}
     }
     Ok(())
@@ -454,6 +460,7 @@ impl Applicant<'_> {
     /// token. Without TLS, it needs a token only if the server checks tokens.
     fn admit_as_client(mut self, shared: &Shared) -> Result<Admission, AcceptError> {
         let config = &shared.config;
+        // A client sends only calls, which use the bulk lane. The other lane is for Raft messages.
         if self.hello.lane != Lane::Bulk {
             return Err(self.refusal(ConnectionRefused::Lane));
         }
@@ -471,7 +478,8 @@ impl Applicant<'_> {
             return Err(self.refusal(ConnectionRefused::Token));
         }
 
-        // Check a client's state machine and bootstrap only if its greeting has specified them.
+        // A client may declare that it works with any state machine, and a client of an older
+        // release announces no bootstrap status. There is nothing to compare in these cases.
         if self.appendix.claim != Claim::Any {
             self.compare_machines(shared, None)?;
         }
@@ -545,8 +553,10 @@ async fn run_connection(
         let _ = close_older.send(Some(address));
     }
 
-    // Only clients are limited in their large frames. Only servers have a tracked link load and
-    // reports, so a client gets placeholders for these.
+    // A client must take one of the `large_frames` slots before the rest of a large frame is read,
+    // whereas a server needs none. `load` tracks the large frames in transit, and `reports` stores
+    // what the other end says about itself. Both matter only for a server, so a client gets fresh
+    // ones that nobody reads.
     let large_frames = peer.is_none().then(|| shared.large_frames.clone());
     let load = peer.as_ref().map(|peer| peer.load.clone()).unwrap_or_default();
     let reports = peer.as_ref().map(|peer| peer.reports.clone()).unwrap_or_default();
@@ -581,6 +591,8 @@ async fn run_connection(
         biased;
         () = shared.machines.named_since(claim) => ConnectionError::Named,
         broken = connection.run(KEEPALIVE_TIMEOUT, on_packet) => broken,
+        // `successor` is the address of the connection that replaces this one. It is `None` if this
+        // process has disconnected the peer instead.
         Ok(successor) = close_requested => {
             // A server reconnects only after its connection has timed out. A new connection that
             // comes sooner may be from another process with the same ID.

@@ -4,6 +4,14 @@
 //!
 //! Most pings are keepalives, which the other end echoes in a pong. Some pings instead encode a
 //! small message in their number, such as a feature level (see `pings.rs`).
+//!
+//! Besides packets, a connection carries three kinds of information about its two ends:
+//!
+//! - The *bootstrap status* tells two clusters apart that were started from the same configuration
+//!   (`bootstrap/`).
+//! - The *feature level* is the version of the commands and snapshots that the cluster may use
+//!   (`level.rs`).
+//! - A *report* is what a server says about itself, such as its free space (`report.rs`).
 
 use std::io;
 use std::sync::Arc;
@@ -89,6 +97,7 @@ pub(super) struct Connection {
     pub(super) stream: Box<dyn ByteStream>,
     /// The reader of frames, which may already hold bytes that follow the handshake.
     pub(super) frames: FrameReader,
+    /// The queue of what is to be sent.
     pub(super) outbox: Arc<Outbox>,
     pub(super) counters: Arc<Counters>,
     /// Tracks whether a large frame is in transit to or from the other server.
@@ -166,6 +175,7 @@ impl Activity {
 
         *pending_level = None;
         if let Some(level) = &self.level {
+            // `take` raises this server's level, and blocks until the new level is on the disk.
             level.take(announced)?;
         }
         Ok(())
@@ -181,8 +191,12 @@ impl Activity {
         pending_level: &mut Option<u32>,
     ) -> Result<(), ConnectionError> {
         match Ping::decode(number) {
+            // The other end is still receiving a frame from this end, so the link is slow, not
+            // down.
             Ping::Busy(time) => self.load.take_notice(time),
             Ping::Report(report) => self.reports.record(report),
+            // An older server sends its roster, which is its view of the membership, in several
+            // pings.
             Ping::RosterPart(part) => self.reports.record_part(part),
             Ping::Level(level) if self.level.as_ref().is_some_and(LinkLevel::is_announced) => {
                 *pending_level = Some(level);
@@ -250,6 +264,7 @@ impl Connection {
             broken = keepalive_loop(&outbox, &activity, timeout) => broken,
         };
 
+        // The frames in transit will not arrive any more, and the reports will not be updated.
         activity.load.clear();
         activity.reports.clear();
         broken.expect_err("invariant: a connection is used until it breaks")
@@ -273,6 +288,7 @@ async fn read_loop(
     frames.set_limit(MAX_FRAME);
     // The permit for a large frame, and the deadline by which that frame must be complete.
     let mut slot = None;
+    // Measures how long the current frame has been arriving.
     let mut watch = FrameWatch::default();
     let is_client = large_frames.is_some();
     // A feature level that the other end has announced, but that this server has not adopted yet.
@@ -379,6 +395,8 @@ fn handle_frame(
         }
         Frame::Packet(packet) => {
             let is_call = matches!(packet, Packet::Call { .. });
+            // Until both ends are known to belong to the same bootstrap, some packets must not
+            // pass.
             let may_deliver = match bootstrap {
                 Some(bootstrap) => bootstrap.may_deliver(&packet)?,
                 None => true,
@@ -412,7 +430,8 @@ async fn write_loop(
 
         // A new bootstrap status or feature level must be announced ahead of the frames that depend
         // on it. Check for both only after taking the batch: either may have changed just before
-        // the batch's last frame was queued.
+        // the batch's last frame was queued. Each `notice` returns a value only if the other end
+        // has not been told that value yet.
         if let Some(bootstrap) = &activity.bootstrap
             && let Some(status) = bootstrap.notice()?
         {

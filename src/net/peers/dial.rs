@@ -96,6 +96,8 @@ pub(super) async fn keep_connected(shared: Arc<Shared>, peer: Arc<Peer>, lane: L
             continue;
         };
 
+        // Connect, and store the reason for a failed handshake, which `Peers::refusal` reports.
+        // `claim` is the state machine that this process declares in the handshake.
         let claim = shared.machines.claim();
         let dialed = dial(&shared, &peer, lane, &address, claim).await;
         let refusal = match &dialed {
@@ -125,6 +127,8 @@ pub(super) async fn keep_connected(shared: Arc<Shared>, peer: Arc<Peer>, lane: L
                 }
             }
             Err(error) => {
+                // The peer may have moved. It can have two addresses, one from an operator and one
+                // that it advertises, and the next attempt may use the other one.
                 shared.try_other_address(&peer, &address);
 
                 // If the connection was closed and the port now refuses connections, the peer's

@@ -19,7 +19,9 @@ const NOTICE_INTERVAL: Duration = Duration::from_millis(20);
 /// The load of the link with one server, over all connections with it.
 #[derive(Debug, Default)]
 pub(super) struct LinkLoad {
+    /// The direction from the other server, whose frames this process sees arriving.
     pub(super) incoming: BusyUntil,
+    /// The direction to the other server, which is known only from that server's notices.
     pub(super) outgoing: BusyUntil,
 }
 
@@ -81,12 +83,14 @@ impl FrameWatch {
         let time_so_far = now - began;
 
         // The link counts as busy for the longest pause that may pass until the next bytes arrive.
-        // The estimate of that pause has two terms:
-        // - TCP delivers nothing while it retransmits a lost segment, which takes a few round
-        //   trips.
-        // - This frame may have filled the link's queues. A round trip then takes as long as the
-        //   frame has taken so far, and not the `round_trip` that was measured earlier.
-        // On a fast link, both terms are close to zero, so they do not delay a failover.
+        // TCP delivers nothing while it retransmits a lost segment, which takes a few round trips.
+        // There are two estimates of a round trip, and the pause allows for both:
+        //
+        // - `round_trip` is the time that was measured earlier.
+        // - `time_so_far` applies if this frame has since filled the link's queues, because a round
+        //   trip then takes as long as the frame has taken so far.
+        //
+        // On a fast link, both are close to zero, so they do not delay a failover.
         let pause = (2 * time_so_far + 4 * round_trip).min(KEEPALIVE_TIMEOUT);
         load.incoming.extend(now, pause);
 

@@ -2,16 +2,19 @@
 //! understands the other's commands. [`Machines`] refuses such connections.
 //!
 //! Both ends of a connection say in the handshake which state machine they are for ([`Claim`]).
-//! The table shows how this end decides, depending on the name that the other end gives.
+//! Two names are reserved: `files` is the file store, and `unnamed` is any other state machine that
+//! has no name of its own. The table shows how this end decides, depending on the name that the
+//! other end gives.
 //!
 //! | this end | the same name | another name | no name |
 //! |---|---|---|---|
 //! | a named state machine | accepted | refused | refused |
 //! | `files`, `unnamed` | accepted | refused | accepted, with a warning for a server |
 //!
-//! Release 0.1.0 (2026-12-25) gives no name, and may run either `files` or `unnamed`. The server
-//! inspects the commands of such a peer. If they belong to another state machine, it reports the
-//! peer to [`Machines`] as a *suspect*.
+//! A peer that gives no name may be of release 0.1.0 (2026-12-25), which runs either `files` or
+//! `unnamed`. The handshake cannot tell which, so both accept the peer. This server later inspects
+//! the commands of the peer's cluster. If they belong to another state machine, it reports the peer
+//! to [`Machines`] as a *suspect*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -123,6 +126,7 @@ impl Machines {
         if lock(&self.servers).suspects.contains(&id) {
             return Some(self.suspicion());
         }
+        // A server with which there has been no handshake is not a mismatch.
         self.compare(self.own(), self.of(id)?).err().map(|why| why.to_string())
     }
 

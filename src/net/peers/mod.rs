@@ -3,7 +3,8 @@
 //!
 //! **Each connection carries the messages and calls of the end that opened it**, and the responses
 //! to these calls. So there are four connections between two servers: each connects to the other
-//! twice, once for Raft messages and once for bulk data ([`Lane`]). Attempts to reach a server that
+//! twice, once for Raft messages and once for bulk data. Each kind of connection is a [`Lane`]. A
+//! *call* is a client's command or query, and uses the bulk lane. Attempts to reach a server that
 //! is down back off exponentially. When that server connects to this process, the next attempt
 //! follows promptly.
 //!
@@ -203,8 +204,12 @@ pub struct Peers {
 /// The state that the handles share with the tasks of all connections.
 struct Shared {
     config: PeersConfig,
+    /// The feature level of this process, and the levels that its peers understand.
     levels: Arc<Levels>,
+    /// Which bootstrap of the cluster this process belongs to, in case there has been more than
+    /// one.
     bootstrap: Arc<Bootstrap>,
+    /// The name of this process's state machine, and the names that its peers have given.
     machines: Machines,
     runtime: Handle,
     /// The address that the listener is bound to.
@@ -227,7 +232,7 @@ struct Shared {
     answer_memory: Arc<Semaphore>,
     /// The free space that this server has last reported.
     free_space: Mutex<Option<FreeSpace>>,
-    /// The date that this server has last reported.
+    /// The date (the time of its wall clock) that this server has last reported.
     date: Mutex<Option<ReportedDate>>,
 }
 
@@ -244,6 +249,7 @@ struct Peer {
     incoming: [Incoming; 2],
     /// Tracks whether a large frame is in transit to or from the server.
     load: Arc<LinkLoad>,
+    /// What the server has last reported about itself, such as its free space.
     reports: Arc<ReceivedReports>,
     /// Detects whether two processes run with the server's ID.
     duplicate: Mutex<duplicate::DuplicateDetector>,
@@ -314,6 +320,8 @@ impl Peers {
         config: PeersConfig,
         inbound: impl Fn(Delivery) + Send + Sync + 'static,
     ) -> Result<Self, PeersError> {
+        // There is no disk to store the feature level on, so the closure that stores it does
+        // nothing.
         Self::start_with_levels(config, Levels::new(FIRST_LEVEL, |_| Ok(())), inbound).await
     }
 
@@ -387,8 +395,7 @@ impl Peers {
     }
 
     /// Closes the connections with a server and forgets it, until that server connects to this
-    /// process again. Calls that
-    /// were sent to it have an unknown outcome.
+    /// process again. Calls that were sent to it have an unknown outcome.
     pub fn remove(&self, id: ServerId) {
         let peer = self.shared.peers().remove(&id);
         if let Some(peer) = peer {
@@ -554,8 +561,7 @@ pub impl Peers {
     }
 
     /// Returns the free space that the server `id` has last reported. It may be this server or a
-    /// connected peer. Servers of releases 0.1.0
-    /// (2026-12-25) and 0.1.0 (2026-12-26) report none.
+    /// connected peer. Servers of releases 0.1.0 (2026-12-25) and 0.1.0 (2026-12-26) report none.
     fn free_space_of(&self, id: ServerId) -> Option<FreeSpace> {
         if self.shared.config.role == Role::Server(id) {
             *lock(&self.shared.free_space)
@@ -582,7 +588,8 @@ pub impl Peers {
         reported.map(ReportedDate::with_age)
     }
 
-    /// Sends all servers a fingerprint of the archive's retention settings. The report may be lost.
+    /// Sends all servers a fingerprint of the retention settings, which say how long the cluster's
+    /// archive keeps its restore points. The report may be lost.
     fn tell_retention(&self, fingerprint: u64) {
         self.shared.report(&Report::Retention { fingerprint });
     }

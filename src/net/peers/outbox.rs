@@ -3,6 +3,11 @@
 //!
 //! The connection's write loop takes batches from the outbox. The outbox also applies backpressure
 //! to the read loop, which stops reading calls while too many answers are waiting to be written.
+//!
+//! A *call* is a command or a query, and gets exactly one *answer*. Only the end that has opened a
+//! connection sends calls, so an outbox holds either calls or answers, never both. A *message* is
+//! any other packet, such as a Raft message, and may be lost. A *report* is what a server says
+//! about itself, such as its free space.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
@@ -64,9 +69,11 @@ struct Queue {
     pong: Option<u64>,
     /// The number of a ping which tells the other end that its frame is still arriving (`load.rs`).
     notice: Option<u64>,
-    /// This field and the next three hold the latest report of each kind.
+    /// The unsent report of this server's free disk space.
     free_space: Option<Report>,
+    /// The unsent report of how long this server's settings keep restore points in the archive.
     retention: Option<Report>,
+    /// The unsent report of this server's *roster*, which is its view of the membership.
     roster: Option<Report>,
     /// The report of this server's wall clock. It is kept across reconnections and sent first, so
     /// that a new leader has received this server's date before any vote from this server.
@@ -377,6 +384,8 @@ impl Queue {
         }
 
         let Some(memory) = answer_memory else { return true };
+        // One permit stands for one byte. Acquire permits for the bytes that neither the free
+        // allowance nor the permits already held cover.
         let held = self.answer_permits.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
         let missing = bytes.saturating_sub(ANSWERS_HIGH_WATER + held);
         if missing == 0 {

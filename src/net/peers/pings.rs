@@ -5,14 +5,19 @@
 //! The highest bits of the number are a tag that identifies the message. A number without one of
 //! these tags is an ordinary keepalive.
 //!
-//! | highest bits | message | sent to |
-//! |---|---|---|
-//! | 1 | the link is busy (`load.rs`) | all |
-//! | `0x4000_0000` | a feature level (`level.rs`) | all |
-//! | 0011 | a date | older servers |
-//! | 0010 | free space | older servers |
-//! | `0x11` | a part of a roster | older servers |
-//! | `0x10` | a fingerprint of retention settings | older servers |
+//! | tag | bits in the tag | message | sent to |
+//! |---|---|---|---|
+//! | `0b1` | 1 | the link is busy (`load.rs`) | all |
+//! | `0x4000_0000` | 32 | a feature level (`level.rs`) | all |
+//! | `0b0011` | 4 | the time of the sender's wall clock | older servers |
+//! | `0b0010` | 4 | the free space on the sender's disk | older servers |
+//! | `0x11` | 8 | a part of a roster | older servers |
+//! | `0x10` | 8 | a fingerprint of the archive's retention settings | older servers |
+//!
+//! The last four messages are *reports*, which newer servers get in a frame of their own
+//! (`report.rs`). A *roster* is a server's view of the membership: the members, the removed
+//! servers, and the *tickets*. A ticket is a secret with which a server that was removed and added
+//! again proves that it is a member (`roster.rs`).
 //!
 //! All of these encodings are in released versions, and must not change. Any new message must be a
 //! [`Report`], and gets no encoding here.
@@ -42,7 +47,8 @@ const RETENTION: Layout = Layout { tag: 0x10, bits: 56 };
 
 /// The latest date that fits in a ping.
 pub(super) const MAX_SECONDS: u64 = mask(DATE.bits);
-/// Each number of the free space has this many bits, and counts in `SPACE_UNIT`s: up to 64 TiB.
+/// The two fields of a `FreeSpace` each have this many bits in a ping. They count in units of
+/// `SPACE_UNIT` bytes, so each can express up to 64 TiB.
 const SPACE_BITS: u32 = 30;
 const SPACE_UNIT: u64 = 64 << 10;
 
@@ -57,6 +63,7 @@ const TICKET_SINCE: u64 = 4;
 const TICKET_SECRET: u64 = 5;
 /// The number of bits of content in each part of a roster.
 const PART_BITS: u32 = 52;
+/// A bitmap has one bit for each server ID, and all valid IDs must fit in its two parts.
 const SERVERS_PER_PART: u64 = PART_BITS as u64;
 const _: () = assert!(ServerId::MAX_NUMBER < 2 * SERVERS_PER_PART);
 /// The number of bits for a field of a ticket. The remaining seven bits of the part, above the

@@ -24,8 +24,9 @@ use crate::mutex::lock;
 pub(super) const REPORT_LEVEL: u32 = 6;
 /// The first byte of the frame.
 const FRAME: u8 = 12;
-/// The maximum size of a report's frame. A roster of 99 servers with all their tickets takes less
-/// than 2,300 bytes.
+/// The maximum size of a report's frame. The largest report is a *roster*, a server's view of the
+/// membership. With 99 servers and all their *tickets* (the secrets that prove membership), it
+/// takes less than 2,300 bytes.
 const MAX_REPORT_BYTES: usize = 4 << 10;
 /// The number of variants of [`Report`].
 const KNOWN_KINDS: u32 = 4;
@@ -43,8 +44,8 @@ pub enum Report {
         /// The seconds of Unix time.
         seconds: u64,
     },
-    /// The retention settings of the sender's archive, so that a leader can check that a majority
-    /// agrees before it deletes anything.
+    /// The sender's retention settings, which say how long the cluster's archive keeps its restore
+    /// points. A leader checks that a majority has the same settings before it deletes anything.
     Retention {
         /// A hash of the settings.
         fingerprint: u64,

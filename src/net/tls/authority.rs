@@ -217,7 +217,8 @@ impl Authority {
 /// The methods of [`Authority`] that only the other crates of the workspace may use.
 #[ext(AuthorityExt)]
 pub impl Authority {
-    /// Returns the short fingerprint by which servers identify this authority in their checkups.
+    /// Returns a short fingerprint of this authority's certificate. Servers use such fingerprints
+    /// to report which authorities they trust, and which one has signed their own certificate.
     fn mark(&self) -> String {
         super::files::mark(&self.certificate)
     }
@@ -241,6 +242,7 @@ pub impl Authority {
     /// Returns the host names in a certificate file, without the name of the role. Returns `None`
     /// if the certificate is for another role or cluster.
     fn hosts_in(&self, role: &Role, certificate: &Path) -> Result<Option<Vec<String>>, TlsError> {
+        // The file has at least one certificate. Any further ones are those of its issuers.
         let mut names = files::CertificateInfo::of_file(certificate)?.swap_remove(0).names;
         let position = names.iter().position(|name| *name == certificate_name(role, self.cluster));
         let Some(role_position) = position else { return Ok(None) };

@@ -61,7 +61,7 @@ impl Chain {
         let trusted = trusted.iter().filter_map(|der| Some((true, parse(der)?)));
         let candidates: Vec<_> = intermediates.chain(trusted).collect();
 
-        // Follow the issuers up to a trusted or self-signed certificate.
+        // Follow the issuers up to a trusted certificate, or one that has signed itself.
         while issuers.len() <= MAX_INTERMEDIATES && !has_signed(&last, &last) {
             // Several candidates may have signed the certificate. A verifier accepts it if any path
             // to a trusted CA is valid, so choose the best issuer. Prefer one that is valid now,

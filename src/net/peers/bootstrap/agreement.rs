@@ -9,22 +9,25 @@
 //!
 //! The protocol has three phases:
 //!
-//! 1. A founder that has not voted signs the latest charter that it sees. If it sees a disk that
-//!    this charter lacks, it adds the disk and signs the result instead. The new charter has the
-//!    next *round* (a sequence number), so it is later than the old one.
+//! 1. The founders converge on one charter. Charters are ordered by their *round*, a sequence
+//!    number. A founder that has not voted signs the latest charter that it sees. If that charter
+//!    lacks a disk that the founder knows of, the founder adds the disk, increments the round, and
+//!    signs the result instead.
 //! 2. In Raft's first election, votes pass only between servers that have signed the same charter
 //!    and are listed in it. The winner's charter becomes final.
 //! 3. Every other server adopts the final charter from a server that already has it.
 //!
 //! This gives two guarantees.
 //!
-//! **A bootstrap never has two IDs.** The first leader has the votes of a majority under its
-//! charter. A voter keeps that charter unless it sees that no majority can vote under it. That
-//! cannot happen once a majority has voted, so no other charter gets a majority.
+//! **A bootstrap never has two IDs.** The first leader is elected by a majority of the founders,
+//! which have all signed its charter. A founder that has voted gives up its charter only when it
+//! sees that the charter can never get a majority. The leader's charter has one already, so these
+//! founders all keep it. The remaining founders are too few to elect a leader with another charter.
 //!
-//! **Two bootstraps never share an ID.** The first election under a charter requires a majority of
-//! empty logs on the very disks that it names. Once an entry is committed, there is no such
-//! majority any more.
+//! **Two bootstraps never share an ID.** To get the same ID, a second bootstrap would need the same
+//! charter, and so the same disks. A first election needs empty logs on a majority of these disks.
+//! But once the first cluster has committed an entry, a majority of them has a log that is not
+//! empty.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -56,7 +59,7 @@ pub(super) struct Agreement {
 }
 
 impl Agreement {
-    /// Creates the state of an end that is not a founder.
+    /// Creates the state of an *end* (a server or a client) that is not a founder.
     pub(super) fn new(own: BootstrapStatus, persist: Persist) -> Self {
         Self {
             own: Arc::new(own),
@@ -121,7 +124,8 @@ impl Agreement {
     ) -> Result<bool, String> {
         let is_open = self.own.is_open();
         Ok(match message {
-            // A server that keeps no record behaves like an older release, and filters nothing.
+            // A server that stores no charter on a disk announces no status. It behaves like an
+            // older release, and filters nothing.
             _ if self.own.stage == Stage::Unannounced => true,
             // Requests for pre-votes and refused votes always pass. They are not binding, and Raft
             // needs them to find out whether the cluster exists.
@@ -142,12 +146,16 @@ impl Agreement {
                 self.has_voted |= may_vote;
                 may_vote
             }
+            // A granted vote while this server is open: it is a candidate in the first election,
+            // and its charter becomes final if it wins.
             Message::RequestVoteReply(reply) if is_open => {
                 if !self.own.bootstraps_with(sender) {
                     return Ok(false);
                 }
                 self.count_vote(from, reply.term)
             }
+            // This server is final already, but the voter is not. The vote passes only if both have
+            // signed the same charter, as in the first election.
             Message::RequestVoteReply(_) if sender.is_open() => self.own.bootstraps_with(sender),
             // These messages show that the cluster exists. They pass only if the sender's charter
             // is final, and this server then adopts that charter if it is still open.
@@ -196,9 +204,9 @@ impl Agreement {
         Ok(true)
     }
 
-    /// Adopts the status of `other` if it has a final bootstrap ID, and this end announces no
-    /// status yet. So an end that keeps no record of its bootstrap takes the first final ID that it
-    /// sees.
+    /// Lets a server that stores no charter take the first final bootstrap ID that it sees. Such a
+    /// server announces no status at first. If `other` has a final ID, the server copies that
+    /// status, and announces it from then on. For any other end, this does nothing.
     pub(super) fn adopt_id_of(&mut self, other: &BootstrapStatus) {
         if self.own.stage == Stage::Unannounced && !other.is_open() && other.id().is_some() {
             self.own = Arc::new(BootstrapStatus { disk: None, ..other.clone() });
@@ -214,6 +222,7 @@ impl Agreement {
         }
 
         let needed = self.majority();
+        // The votes of this term are void if this server has signed another charter since.
         let Some(voters) = &mut self.voters else { return false };
         if term < self.vote_term {
             return false;
@@ -290,6 +299,7 @@ impl Agreement {
                 signed == Some(charter)
             } else {
                 // A founder with no charter or with an earlier charter may still sign this one.
+                // Charters compare by their round first, and `None` is less than any charter.
                 signed <= Some(charter)
             }
         };

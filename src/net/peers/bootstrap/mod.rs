@@ -11,10 +11,15 @@
 //!
 //! Both ends of a connection announce their [`BootstrapStatus`] in the handshake. A status is
 //! *open* while its charter may still change, and *final* afterwards. Each change is announced in a
-//! separate frame, a *notice*, which precedes everything that is sent after the change. Ends with
-//! different final IDs refuse each other. An end with an open status may connect to any other. But
-//! only pre-votes pass on such a connection, which Raft needs to find out whether the cluster
-//! exists.
+//! separate frame, a *notice*, which precedes everything that is sent after the change. The two
+//! statuses decide what the connection may carry:
+//!
+//! - If both are final and have different IDs, the ends refuse each other.
+//! - If both are final and have the same ID, the connection works normally.
+//! - If one is open, the ends may connect, but `LinkBootstrap::may_deliver` filters their packets.
+//!   Pre-votes always pass, because Raft needs them to find out whether the cluster exists. Other
+//!   Raft messages pass only if the ends have the same charter, or the open end adopts the final
+//!   one.
 //!
 //! `Bootstrap` is the state of the whole process, and `LinkBootstrap` is the state of one
 //! connection.
@@ -102,7 +107,8 @@ pub(super) struct LinkBootstrap {
     /// The server at the other end; `None` for a client.
     peer: Option<ServerId>,
     /// Whether both ends have the same final ID, and know it. From then on, only `RequestVote`
-    /// messages are checked.
+    /// messages are checked: a candidate with an empty log may still get a vote only if the charter
+    /// lists its disk and the voter's.
     are_both_final: AtomicBool,
     ends: Mutex<Ends>,
 }
@@ -123,9 +129,12 @@ impl Bootstrap {
     /// durably stores a record, and `record` is the last one that was stored. `new_uuid` draws a
     /// disk number.
     ///
-    /// Before the first record is stored, `record` is `new` for an initial member, and `salvaged`
-    /// for the only server of a cluster that begins with a log. It is missing for all other
-    /// servers, and in the data directories of older releases.
+    /// Until the first record is stored, `record` has one of these values instead:
+    ///
+    /// - The word `new`, for an initial member.
+    /// - The word `salvaged`, for the only server of a cluster that begins with a log, such as one
+    ///   that was salvaged from a data directory of a lost cluster.
+    /// - `None`, for all other servers, and in the data directories of older releases.
     ///
     /// # Errors
     /// If the record is not valid, or cannot be written.
@@ -136,7 +145,9 @@ impl Bootstrap {
         new_uuid: impl FnOnce() -> Uuid,
         mut persist: impl FnMut(&str) -> Result<(), String> + Send + 'static,
     ) -> Result<Arc<Self>, CharterError> {
-        // Find out whether this server still has to take part in the bootstrap.
+        // Find out whether this server still has to take part in the bootstrap, as one of its
+        // *founders* (initial members). A salvaged server is the sole founder of its new cluster.
+        // Any other server with log entries is past the bootstrap.
         let founders = match (record, state_if_empty) {
             (Some("salvaged"), _) => vec![server],
             (_, Some(state)) => state.snapshot.configuration.voters(),
@@ -178,7 +189,8 @@ impl Bootstrap {
         let mut agreement =
             Agreement::new(own, Box::new(move |record| persist(&record.to_string())));
         if is_founder {
-            // Unless its disk is marked as recovering, the server may have voted before this start.
+            // A newly formatted disk is marked as `recovering`. Without that mark, the server may
+            // have voted before this start.
             let has_voted = state_if_empty.is_some_and(|state| !state.recovering);
             agreement
                 .become_founder(server, founders, has_voted)
@@ -246,6 +258,7 @@ impl Bootstrap {
         other: &BootstrapStatus,
     ) -> Result<Arc<BootstrapStatus>, OtherBootstrap> {
         let State { agreement, refused, .. } = &mut *lock(&self.state);
+        // A server that keeps no record takes the first final ID that another server announces.
         if peer.is_some() {
             agreement.adopt_id_of(other);
         }
@@ -412,6 +425,8 @@ impl LinkBootstrap {
             (Packet::Message { message, .. }, Some(id)) => {
                 agreement.may_deliver(id, &other, message)
             }
+            // An audit compares or repairs the data of two servers, which makes sense only once
+            // both are known to belong to the same bootstrap.
             (Packet::Audit(_), _) => Ok(!own.is_open() && !other.is_open()),
             // While this server is open, it refuses calls from an end whose status is final. This
             // server might join a different bootstrap than the caller's before it executes the
