@@ -51,6 +51,9 @@ pub struct Node<M: AnyMachine> {
 }
 
 /// Receives the result of the node's server. The value is `None` while the server runs.
+///
+/// An `ordered` channel is like tokio's `watch`, but wakes its receivers in a fixed order, which
+/// keeps simulations deterministic.
 struct End(ordered::Receiver<Option<Result<(), NodeError>>>);
 
 impl End {
@@ -73,6 +76,9 @@ impl End {
 
 /// Returns the callback that publishes the server's result through `end_sender`. An error counts as
 /// a failure to start unless `has_started` is set by then.
+///
+/// `proof` is the node's *replay check*. It records hashes of the state while the node runs, and
+/// the log replay after the next start must reproduce them.
 fn end_callback(
     proof: Arc<Proof>,
     has_started: Arc<AtomicBool>,
@@ -81,6 +87,7 @@ fn end_callback(
     move |result: Result<(), ServerError>| {
         // If the state differs from that of other nodes, discard the state hashes that this run
         // has recorded. They would make the replay check refuse the correct binary later.
+        // `is_refuted` means that the state differs from that of a node with the previous binary.
         if let Err(ServerError::Storage { error, .. }) = &result
             && (matches!(**error, StorageError::Diverged(_)) || proof.is_refuted())
         {
@@ -106,6 +113,7 @@ impl<M: AnyMachine> Node<M> {
         let id = given.id;
         let name = check_name(M::NAME)?;
         let (config, only_loopback) = given.into_config()?;
+        // Is this node the only initial member, with the address of no other node configured?
         let bootstraps_alone =
             config.founders == [id] && config.settings.peers.0.keys().all(|peer| *peer == id);
         let data = &config.settings.data;
@@ -117,6 +125,8 @@ impl<M: AnyMachine> Node<M> {
             M::check_migrations().map_err(|error| NodeError::Start(error.to_string()))?;
         }
 
+        // Wrap the state machine in the replay check. `operator` executes administrative requests,
+        // both for the admin port and for the methods of `Node`.
         let (proof, make_machine) = Proof::new::<M>(&environment, data, arguments);
         let operator = Operator::new(M::NAME, environment.clone(), proof.clone());
         let machine = Hosted::new(name, make_machine).with_admin(operator.clone());
@@ -147,6 +157,7 @@ impl<M: AnyMachine> Node<M> {
             let (stop, stopped) = oneshot::channel();
             let on_role = Box::new(on_role);
             let on_start = Box::new(on_start);
+            // The empty closure could observe the server's events, which a node does not need.
             let run = run_server(environment, config, machine, &|_| {}, on_role, on_start, stopped);
             tokio::task::spawn_local(async move { on_end(run.await) });
             stop
@@ -315,7 +326,8 @@ impl<M: AnyMachine> Node<M> {
             return Ok(());
         }
 
-        // The new voter serves requests only after its replay check, so wait for that too.
+        // The new voter serves requests only after its replay check, so wait for that too. `beside`
+        // runs the wait as a task on the server's thread.
         let serving =
             beside(self.server(), async move |server| Some(until_serving(&server, id).await));
         Ok(self.unless_ended(serving.await.ok()).await??)
@@ -355,9 +367,10 @@ impl<M: AnyMachine> Node<M> {
     /// Returns once the leader has migrated, or immediately if the version is already active. You
     /// can call this on any node.
     ///
-    /// A SQLite database also moves to the newest edition of its rules that every member supports,
-    /// even if the version stays the same. If a member supports only an older edition, that is
-    /// logged, and is not an error.
+    /// A SQLite database also has an *edition*: the set of rules by which it applies entries. This
+    /// method raises the edition to the newest that every member supports, even if the version
+    /// stays the same. If a member supports only an older edition, that is logged, and is not an
+    /// error.
     ///
     /// From then on, no node can roll back to an earlier binary.
     ///

@@ -5,6 +5,10 @@
 //! Each request runs as a task on the server's thread, and returns its result through a channel. A
 //! request that fails with `Missed::Refused` had no effect. One that fails with
 //! `Missed::Unfinished` may still complete.
+//!
+//! After a start, a node does not *serve* clients until its *replay check* has verified that
+//! replaying the log gives the results that clients saw. Snapshots, exports and imports wait for
+//! that check.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -105,7 +109,8 @@ impl Operator {
         beside(server, async move |server| {
             let deadline = Instant::now() + TIMEOUT;
             // Catch up first, because the leader may have replied to the caller's last command
-            // before this node has applied it.
+            // before this node has applied it. If catching up fails, the snapshot covers what this
+            // node has applied so far.
             let _ =
                 timeout(CATCH_UP_TIMEOUT, catch_up(&server, machine, Consistency::Linearizable))
                     .await;
@@ -126,7 +131,8 @@ impl Operator {
                 }
 
                 // After the deadline, give up if the snapshot is blocked, because the node does not
-                // serve yet or its disk is full. Keep waiting for a snapshot that is merely slow.
+                // serve yet (`closed_because`) or its disk is full. Keep waiting for a snapshot
+                // that is merely slow.
                 let disk_error = || server.is_disk_full().then(|| "the disk is full".to_owned());
                 if Instant::now() >= deadline
                     && let Some(why) = server.closed_because().or_else(disk_error)
@@ -178,6 +184,8 @@ impl MachineAdmin for Operator {
                 guard = exporting.lock() => guard,
             };
 
+            // Export from this server's own state machine. Call `end` even after a failure, so that
+            // the state machine releases the state that it has kept for the export.
             let export = Export::at(server.proposer(server.id()));
             let sent = async {
                 let index = catch_up(&server, machine, consistency).await?;
@@ -260,7 +268,8 @@ async fn send_backup(export: &Export, description: Bytes, pieces: &Pieces) -> Re
     }
 }
 
-/// Decodes the backup that arrives through `backup`, and replicates it through the log.
+/// Decodes the backup that arrives through `backup`, and replicates it through the log. With
+/// `replace`, it may overwrite an existing state. `now` is the time since the Unix epoch.
 async fn import(
     server: &ReplicaHandle,
     machine: &str,

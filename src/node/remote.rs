@@ -152,6 +152,7 @@ impl<M: AnyMachine> Connect<M> {
 async fn probe(machine: MachineName, config: PeersConfig) -> Result<(), NodeError> {
     let nodes = config.peers.clone();
     let deadline = Instant::now() + TIMEOUT;
+    // Only the connections matter here, so `drop` discards any message that arrives.
     let peers = Peers::start_for(machine, config, drop).await;
     let peers = peers.map_err(|error| Unreachable(error.to_string()))?;
 

@@ -3,7 +3,9 @@
 //! server.
 //!
 //! If the new files change the CA, the server tests them in a *trial handshake* with each peer: a
-//! TLS handshake after which the connection is closed.
+//! TLS handshake after which the connection is closed. If a peer would refuse the new files, the
+//! reload fails. The server then trusts both the old and the new CAs, so that its peers can switch
+//! to their new certificates, and a later reload can succeed.
 
 use std::collections::VecDeque;
 use std::io::{self, Read};
@@ -90,6 +92,7 @@ pub impl Tls {
             if !keeps_authority
                 && let Some((id, error)) = self.find_refusing_peer(peers, &old, &new)
             {
+                // The reload fails, but start to trust the new CAs, so that the peers can switch.
                 self.install_transitional(peers, &old, &new);
                 return Err(new_certificate.refused(&format!(
                     "this server and {id} would refuse each other ({error}). The new files are \
@@ -167,7 +170,8 @@ impl Certified {
             )));
         }
 
-        // A chain without flaws must not be replaced by one that some clients would refuse.
+        // A flaw is a defect for which some clients refuse a chain, while others accept it. A chain
+        // without flaws must not be replaced by one that has any.
         if self.chain.flaws.is_empty()
             && let Some(flaw) = new.chain.flaws.first()
         {

@@ -9,16 +9,20 @@
 //! 2. When a node applies that entry, it commits its database and starts a *scan*, which hashes all
 //!    of its records.
 //! 3. The nodes learn each other's hashes, because [`rollout`](super::rollout) polls the voters.
-//! 4. Each node decides whether its own records are wrong. If so, it stops. If no majority can
-//!    decide, a node that differs from the leader reports that it is not ready.
+//! 4. Each node compares its own hash with the others. It stops if a majority agrees on another
+//!    hash. If no hash has a majority, a node that differs from the leader reports that it is not
+//!    ready.
 //!
-//! A scan takes at most half of the state machine's thread while it runs. The pause between two
-//! scans is a multiple of their duration, so scans take about 1 % of that thread's time, and 10 %
-//! during a rolling upgrade or a series of restarts.
+//! A rolling upgrade is an exception to step 4. Clients have seen the results of the older binary,
+//! so that binary counts as right, even against a majority. An *elder* is a node that still runs
+//! the binary that this node has replaced. A *successor* is a node that has upgraded from this
+//! node's binary. So a node stops if it differs from all its elders, but not if it differs only
+//! from its successors.
 //!
-//! During a rolling upgrade, an *elder* is a node that still runs the binary that this node has
-//! replaced, and a *successor* is a node that has upgraded from this node's binary. If their
-//! records differ, the older binary counts as right.
+//! Scans run on the state machine's thread, and must leave most of its time to clients. A scan
+//! pauses after each step, so 1 s of hashing makes a scan that lasts 2 s. The next audit starts
+//! after 50 times that duration, or 100 s, so scans take about 1 % of the thread's time. During a
+//! rolling upgrade or a series of restarts, the factor is 4 instead of 50, and scans take 10 %.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -123,6 +127,9 @@ fn judge(
 }
 
 /// Runs this node's scans, judges their results, and starts audits while it is the leader.
+///
+/// `proof` is the node's replay check. It holds the state of the audit, and in `rollout`, which
+/// binaries the other voters run. It is *open* once the node serves clients.
 pub(super) async fn audit(proof: Arc<Proof>, handle: ReplicaHandle, machine: &'static str) {
     // When this node last ran a step of a scan, or proposed an audit.
     let mut last_activity = Instant::now();
@@ -135,6 +142,7 @@ pub(super) async fn audit(proof: Arc<Proof>, handle: ReplicaHandle, machine: &'s
         let scan_start = Instant::now();
         while lock(&proof.audit.own).is_running {
             let step_start = Instant::now();
+            // Asking this node itself runs one step. If there is no answer, wait before retrying.
             if ask(&handle, handle.id(), Question::Scan).await.is_none() {
                 sleep(POLL_INTERVAL).await;
             }
@@ -172,6 +180,8 @@ fn is_due(proof: &Proof, since_scan: Duration, scan_duration: Duration) -> bool 
         return false;
     }
 
+    // The records have changed if a command was applied after the last scan. `is_uniform` is false
+    // while the voters run different binaries.
     let has_changed = last_command > own.index;
     let has_changed_during_upgrade = has_changed && !proof.rollout.is_uniform();
     // A node that has not scanned since its start reports index 0.
@@ -218,6 +228,8 @@ fn compare(
         let ids = ServerId::comma_separated(ids);
         format!("after entry {index}, the records of `{machine}` differ from those of {ids}")
     };
+    // An elder takes precedence only while this node *yields to* it. That ends if clients may have
+    // received replies from this binary that no elder has confirmed.
     let is_elder = |id| rollout.yields_to(id);
     let is_successor = |id| rollout.is_successor(id);
     let failure = match judge(own_hash, &other_hashes, voters, is_elder, is_successor) {
@@ -246,7 +258,8 @@ fn compare(
         }
     };
 
-    // The state machine's thread finds the failure in `check_state`, and stops the node.
+    // Make the state machine's thread run `check_state`, which finds the failure and stops the
+    // node.
     audit.failure.get_or_init(|| failure);
     handle.request_state_check();
 }

@@ -1,17 +1,25 @@
 //! [`Checked`] wraps a node's state machine, and verifies that replaying the log after a start
 //! reproduces the results that clients have seen. It runs on the state machine's thread.
 //!
-//! A *mark* holds the hashes of the state after one entry. The *journal* is the file in which a
-//! node records a mark after each command. The *gate* keeps clients out until the replay is
-//! verified, so `Checked` has two phases:
+//! A *mark* holds the hashes of the state after one entry. It always has a cheap hash. It also has
+//! a *whole hash*, which covers the entire state, if a time budget allows that slow computation.
+//! The *journal* is the file in which a node records a mark after each command.
+//!
+//! The *gate* keeps clients out until the replay is verified, so `Checked` has two phases:
 //!
 //! 1. While the gate is closed, it compares the replayed state with the *expected* marks. These
 //!    come from the journal and, if the binary is new, from other nodes. A mismatch stops the node.
 //! 2. Once all marks have matched, it opens the gate. From then on it writes the journal, and runs
 //!    the scans of the *audit*, which compares the data of the nodes' `DiskMachine`s.
 //!
-//! `Proof` is the state of the check that is shared with the server's thread, and `Records` is the
-//! state that belongs to this thread. The [parent module](super) describes the whole check.
+//! The state of the check has two parts:
+//!
+//! - `Records` belongs to this thread. It holds the journal, the expected marks and the `Program`,
+//!   which is the data directory's description of the binary that last served and of its types.
+//! - `Proof` is shared with the server's thread. Its `inquiry` collects the marks of other nodes,
+//!   called *evidence*. Its `rollout` tracks which binaries the other voters run.
+//!
+//! The [parent module](super) describes the whole check.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
@@ -65,7 +73,8 @@ impl<M: AnyMachine> MachineOpener for Opener<M> {
         let records = records?;
 
         // A new binary rebuilds a `DiskMachine` from the snapshot and the log, so that the result
-        // can be compared with the database that the previous binary has left.
+        // can be compared with the database that the previous binary has left. If the journal is
+        // empty, no marks are expected, and there is no rebuild.
         let mut factory = self.factory.clone();
         let is_other_binary =
             |program: &Program| program.fingerprint != fingerprint::<M>(&self.proof.environment);
@@ -100,7 +109,9 @@ impl<M: AnyMachine> Checked<M> {
     /// database. The stored database then cannot be used to verify those commands.
     fn warn_of_uncommitted(&mut self) -> Result<(), String> {
         // Find the last entry that the stored database contains. During a rebuild, that is the
-        // entry at which the two databases will be compared.
+        // entry at which the two databases will be compared. Passing index 0, as if nothing had
+        // been replayed, makes `compare_rebuild` name that entry. Without a rebuild, the open
+        // database is the stored one.
         let committed = match self.inner.compare_rebuild(Index(0))? {
             Rebuild::Awaits(index) => index,
             _ => self.inner.checkpoint().index,
@@ -146,6 +157,8 @@ impl<M: AnyMachine> Checked<M> {
     fn mark(&mut self, needs_whole: bool) -> Mark {
         let Records { marker, proof, at, .. } = &mut self.records;
         let mark = marker.mark(&*self.inner, *at, needs_whole);
+        // If the mark lacks the whole hash, a background task requests `check_state` until that
+        // hash has been added.
         proof.is_incomplete.store(!marker.covers(*at), SeqCst);
         mark
     }
@@ -171,6 +184,7 @@ impl<M: AnyMachine> Checked<M> {
         };
 
         // The gate stays closed until the replay has reached every entry with something to compare.
+        // Fail if the log is known to end before the last such entry.
         let last_expected_mark = self.records.expected.keys().last().copied();
         if let Some(last) = last_expected_mark.max(rebuild_compared_at) {
             return self.records.check_reachable(last);
@@ -236,7 +250,8 @@ impl<M: AnyMachine> Checked<M> {
             }
         }
 
-        // During a rolling upgrade, a leader has other nodes confirm this mark before it replies.
+        // Publish the mark. During a rolling upgrade, a leader holds its reply back until other
+        // nodes report the same mark.
         records.proof.rollout.applied(mark);
 
         // Describe this binary just before the gate opens, and again whenever its types change.
@@ -244,8 +259,9 @@ impl<M: AnyMachine> Checked<M> {
             records.write_program();
         }
 
-        // After a salvage, `Context::index` must jump past the numbers that the lost entries may
-        // have used. Once it has, remove the file that asks for the jump.
+        // A salvage, which creates a new cluster from one data directory, may lose entries. The
+        // application may already have seen their numbers in `Context::index`, so that index must
+        // jump past them ("renumbering"). Once it has, remove the file that asks for the jump.
         if records.is_salvaged && !records.controls.is_renumbering() {
             records.is_salvaged = false;
             Journal::forget_salvage(&records.proof.folder());
@@ -265,6 +281,7 @@ impl<M: AnyMachine> Checked<M> {
                 Vec::new()
             }
             Question::State(id) => {
+                // Only a node that has started a new binary asks this, so binaries may now differ.
                 proof.rollout.expect_a_new_program(id);
                 marker.state_report(&*self.inner, *at)
             }
@@ -280,6 +297,7 @@ impl<M: AnyMachine> Checked<M> {
         StateReport {
             version: M::VERSION,
             in_force: controls.effective_version(),
+            // While the gate is closed, the gate answers such questions itself.
             is_proven: true,
             fingerprint: program.as_ref().and_then(|it| it.fingerprint.clone()),
             predecessor: program.as_ref().and_then(|it| it.predecessor.clone()),
@@ -311,7 +329,9 @@ impl<M: AnyMachine> OpenMachine for Checked<M> {
     }
 
     fn apply(&mut self, index: Index, entry: &Bytes) -> Result<Bytes, String> {
-        // During the replay, verify the state before this entry changes it.
+        // During the replay, verify the state before this entry changes it. The changed state is
+        // no longer the one that was stored, so it cannot answer stale queries until it is
+        // verified.
         if !self.is_open() {
             self.advance(index.previous().0)?;
             lock(&self.records.proof.inquiry).is_state_as_stored = false;
@@ -377,6 +397,7 @@ impl<M: AnyMachine> OpenMachine for Checked<M> {
         self.is_open() && !self.records.is_diverged
     }
 
+    /// Records a last mark with a whole hash, so that the next start can verify the entire state.
     fn close(&mut self) {
         if self.may_commit() && !self.records.is_importing {
             self.record(/* needs_whole */ true);
@@ -432,6 +453,7 @@ impl<M: AnyMachine> OpenMachine for Checked<M> {
         self.inner.compared_export()
     }
 
+    /// Empties the state for the import of a snapshot, which ends with the next `commit`.
     fn clear(self: Box<Self>) -> Result<Box<dyn OpenMachine>, String> {
         let records = Records { is_importing: true, ..self.records };
         Ok(Box::new(Self { inner: self.inner.clear()?, records }))

@@ -17,6 +17,10 @@
 //!
 //! A *program* is a binary together with its type of state machine. A node is *proven* once it has
 //! verified its own replay.
+//!
+//! A node normally sends its marks in a `StateReport`. Nodes of release 0.1.0, called *old* here,
+//! keep no journal and send no report. But like all servers, they routinely send a hash of their
+//! state to detect divergence, and that hash can serve as evidence instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -41,8 +45,8 @@ pub(super) struct Inquiry {
     has_marks: bool,
     /// Whether no more evidence is needed.
     has_enough: bool,
-    /// Whether the state machine has read all reports of the other nodes. Only then may it apply
-    /// commands for which this node's journal of state hashes has no record.
+    /// Whether the state machine has taken all the evidence that it needs. Only then may it apply
+    /// commands beyond the end of this node's journal.
     is_released: bool,
     /// Evidence that the machine's thread has not taken yet.
     unread: Vec<(ServerId, Evidence)>,
@@ -56,9 +60,10 @@ pub(super) struct Inquiry {
     /// The index up to which the log must be replayed before the node serves. For a new program, it
     /// is the end of the log at the start. For an unchanged program, it is 0.
     ///
-    /// A node that begins to serve records its program in the data directory. If a new program did
-    /// that earlier, and then failed to read the snapshot or an entry, the record would lock out
-    /// the previous program, which can read them.
+    /// This keeps a rollback possible. When a node begins to serve, it records its program in the
+    /// data directory, and that record can lock out the previous program. So a new program must
+    /// first show that it can read the snapshot and every entry. Otherwise it could fail on one of
+    /// them after it has locked out the program that can read them.
     required_replay_end: Option<Index>,
     /// The end of the log, if the node has applied all of it as the leader.
     pub(super) end_of_log: Option<Index>,
@@ -148,9 +153,10 @@ impl Inquiry {
         }
     }
 
-    /// Records a hash that a node has sent for the routine comparison of states. A node of release
-    /// 0.1.0 sends no state report, so this hash takes the report's place, if it covers all writes
-    /// that clients have seen succeed.
+    /// Records `running`, the hash of the state after entry `index` that a node has sent for the
+    /// routine comparison of states. A node of release 0.1.0 sends no state report, so this hash
+    /// takes the report's place, if it covers all writes that clients have seen succeed. Hashes
+    /// from other nodes are ignored.
     pub(super) fn on_old_hash(&mut self, from: ServerId, index: Index, running: u64) {
         let Some(&acknowledged) = self.old_release_nodes.get(&from) else { return };
         let covers_all_writes = index >= self.journal_end().max(acknowledged);
@@ -167,8 +173,10 @@ impl Inquiry {
         let leads = view.leader == Some(view.own);
 
         // Find the voters that have not responded. A node of release 0.1.0 responds only if it has
-        // a leader, and its response has no marks. The response counts only if the leader keeps a
-        // journal. If the leader runs 0.1.0 too, keep waiting for its hash (see `on_old_hash`).
+        // a leader, and its response has no marks. So the evidence must come from that leader:
+        //
+        // - If the leader keeps a journal, the old node counts as having responded.
+        // - If the leader runs 0.1.0 too, keep waiting for the leader's hash (see `on_old_hash`).
         let leader_has_journal =
             view.leader.is_some_and(|id| id == view.own || self.answered.contains(&id));
         let has_responded = |id: &ServerId| {
@@ -186,16 +194,18 @@ impl Inquiry {
 
         // The evidence is complete in any of three cases.
         //
-        // 1. All voters have responded. If no journal has a mark, only the leader may continue,
-        //    because the nodes may begin from different snapshots.
+        // 1. All voters have responded. If no journal has a mark, there is nothing to compare with,
+        //    and the nodes may begin from different snapshots. Then only the leader continues, and
+        //    the others wait for its report as a proven node.
         let have_all_responded = self.awaited.is_empty() && !view.voters.is_empty();
         let has_all_reports = have_all_responded && (self.has_marks || leads);
 
         // 2. This node leads and has applied its whole log, so no command lies beyond its journal.
         let has_applied_whole_log = view.applied_all.is_some();
 
-        // 3. This node leads, has no journal, and has waited long enough for the other voters. A
-        //    data directory records types only once a program with a journal has served from it.
+        // 3. This node leads, has no journal, and has waited long enough for the other voters.
+        //    Every program that keeps a journal also records the types of its data when it begins
+        //    to serve. So if `own.types` is `None`, no such program has served here.
         let has_waited_without_journal = leads && view.has_waited && own.types.is_none();
 
         self.has_enough |= has_all_reports || has_applied_whole_log || has_waited_without_journal;

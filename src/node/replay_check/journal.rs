@@ -2,6 +2,9 @@
 //! *mark*: the hashes of the state after that command. When the node restarts and replays its log,
 //! it must reproduce these marks before it serves clients.
 //!
+//! A mark has up to two hashes. The *running hash* is cheap, and is always present. The hash of the
+//! whole state is slow to compute, so it may be missing.
+//!
 //! The file is a ring of 32,768 slots, and the entry at index `i` has slot `i % 32768`. A slot is
 //! four little-endian 64-bit numbers: the index, the running hash, the hash of the whole state or
 //! else 0, and a checksum of these three. The checksum detects torn writes, and a corrupted slot
@@ -20,7 +23,9 @@ use serde::{Deserialize, Serialize};
 
 /// The name of the journal's file, which ends with the number of its format.
 const FILE: &str = "hashes-1";
-/// The file that a salvage leaves behind. It contains the index of the last entry that was saved.
+/// The file that a salvage leaves behind. A salvage creates a new cluster from the data directory
+/// of one server, and may lose the latest entries. The file contains the index of the last entry
+/// that was saved.
 const SALVAGED: &str = "salvaged";
 /// The file that replaces `salvaged` at the first start after a salvage.
 ///
@@ -96,6 +101,7 @@ impl Journal {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             text => text?.trim().parse().map(Some).map_err(io::Error::other),
         };
+        // Remove `SALVAGED` last, so that a start after a crash repeats these steps.
         if let Some(last) = read_index(SALVAGED)? {
             Self::truncate(folder, last)?;
             folder.join(RENUMBER).replace(&format!("{last}\n"))?;

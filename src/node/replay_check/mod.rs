@@ -2,33 +2,37 @@
 //! different state than clients have seen. So before a node serves requests, it checks that its
 //! replay reproduces the acknowledged results. This check is called the *proof*.
 //!
-//! Before a node replies to a command, it records the hash of its state in a journal. After a
-//! restart, the node replays the log and must reproduce those hashes. That is sufficient if the
-//! binary has not changed.
+//! Before a node replies to a command, it records the hash of its state in a file, the *journal*.
+//! After a restart, the node replays the log and must reproduce those hashes. That is sufficient if
+//! the binary has not changed.
 //!
 //! A new binary must also verify the entries that only other nodes have applied, because a leader
-//! replies to a command before its followers apply it. So the node applies no command beyond the
-//! end of its journal until it has one of these kinds of evidence:
+//! replies to a command before its followers apply it. For example, a follower's journal may end at
+//! entry 100, although the leader has acknowledged entry 103. So the node applies no command beyond
+//! the end of its journal until it has one of these kinds of *evidence*:
 //!
 //! - The state hash of a node that has completed its own proof. That node answers as in a
 //!   linearizable read, so its hash covers every acknowledged command.
 //! - The last hashes in the journals of all other voters, if no node has completed its proof. If
-//!   all journals are empty, only the leader continues, because the nodes may begin from different
-//!   snapshots.
+//!   all journals are empty, there is nothing to compare with, and the nodes may begin from
+//!   different snapshots. Then only the leader continues, and the others verify against its hash.
 //! - The node is the leader, and its log has no command beyond the end of its journal.
 //!
-//! Nodes of release 0.1.0 (2026-12-26) keep no journal. If the leader runs that release, the hashes
-//! that it already sends serve as evidence. A leader without a journal waits only briefly for
-//! voters that are down.
+//! Nodes of release 0.1.0 (2026-12-26) keep no journal, which needs two more rules:
+//!
+//! - If the leader runs that release, the evidence is the state hash that it sends routinely, as
+//!   every server does to detect divergence.
+//! - If this node leads and has no journal yet, it waits only briefly for voters that are down.
 //!
 //! The proof has limits:
 //!
 //! - A node spends at most 2% of its time on hashing the whole state. After `kill -9`, the last
 //!   commands may therefore have only a hash of their replies, and a change in the state that no
 //!   reply shows may go unnoticed.
-//! - A small `DiskMachine` is rebuilt from the log, and its records are compared with the stored
-//!   database as of its last commit. After that commit, and in a large `DiskMachine`, only the
-//!   replies are compared, until the next audit.
+//! - The hashes of a `DiskMachine` cover only its replies, and not its data, or *records*. So a new
+//!   binary rebuilds a small `DiskMachine` from the log, and compares the records with those of the
+//!   stored database, as of that database's last commit. Later changes, and the records of a large
+//!   `DiskMachine`, are not compared until the next audit (see below).
 //! - A node without a leader cannot replay its log. If its binary has not changed, it answers stale
 //!   queries from its snapshot after 2 s.
 //!
@@ -44,7 +48,7 @@
 //! | file | contents |
 //! |---|---|
 //! | `journal.rs` | the hashes on the disk |
-//! | `program.rs` | which binary has written them, and the shapes of its types |
+//! | `program.rs` | which binary has written them, and how its types are serialized |
 //! | `skip_file.rs` | the commands that an operator has left out |
 //! | `state_report.rs` | what nodes tell each other |
 //! | `inquiry.rs` | decides whether the evidence is complete |
@@ -187,8 +191,9 @@ impl Proof {
     pub(crate) fn discard(&self) {
         let folder = self.folder();
 
-        // Erase the program's fingerprint, so that no binary matches it. Keep the hashes that the
-        // program had verified before it first served, and drop all later ones.
+        // Erase the fingerprint that identifies the program, so that no binary matches it. Keep the
+        // hashes that the program had verified before it first served (`proven_up_to`), and drop
+        // all later ones. Without a readable description of the program, drop all hashes.
         let result = match Program::read(&folder) {
             Ok(Some(recorded)) => {
                 let program = Program { fingerprint: None, skips: Vec::new(), ..recorded };
@@ -274,10 +279,13 @@ impl Gate for Proof {
     }
 
     fn answer(&self, query: &Bytes) -> Option<Bytes> {
-        // Only a node that has started a new program asks for the state.
+        // Only a node that has started a new program asks for the state, so programs may now
+        // differ.
         if let Question::State(id) = Question::parse(query)? {
             self.rollout.expect_a_new_program(id);
         }
+
+        // The gate is still closed, so answer with the report that describes the data directory.
         lock(&self.inquiry).own.as_ref().map(state_report::StateReport::encode)
     }
 

@@ -4,6 +4,11 @@
 //!
 //! A *program* is a binary together with its type of state machine. A *shape* describes how a type
 //! is serialized. The version *in force* is the cluster's active version of the state machine.
+//!
+//! The file also keeps a rollback possible. Suppose that a program of version 2 replaces one of
+//! version 1. Until version 2 becomes active, the operator may return to the old program, which is
+//! called the *fallback*. The log must then hold no command that the fallback cannot read. So the
+//! file keeps the shape of the fallback's commands, and a leader refuses other commands.
 
 use std::any::type_name;
 use std::io;
@@ -32,9 +37,9 @@ pub(super) struct Program {
     /// here so that later replays skip them even if that file is removed.
     pub(super) skips: Vec<Skip>,
     pub(super) types: Types,
-    /// The newest SQLite edition that was supported by the first program to serve from this
-    /// directory. `None` stands for edition 1. Release 0.1.2 ignores this field, and drops it when
-    /// it rewrites the file.
+    /// The newest edition that was supported by the first program to serve from this directory. An
+    /// edition is the set of rules by which a SQLite database applies entries. `None` stands for
+    /// edition 1. Release 0.1.2 ignores this field, and drops it when it rewrites the file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) first_edition: Option<u32>,
 }
@@ -78,8 +83,10 @@ impl Program {
     /// Returns the fingerprint of the program that the starting program replaces, if any. `self` is
     /// the program that served last, and `starting` is the fingerprint of the starting program.
     pub(super) fn predecessor_of(&self, starting: Option<&String>) -> Option<String> {
-        // After a rollback from B to A, A has no predecessor. Otherwise this node would regard B as
-        // the older program, while a node that still runs B regards A as the older one.
+        // If the states of two nodes differ, the older program counts as right, so the nodes must
+        // agree on which one that is. Suppose that this node was upgraded from A to B, and is now
+        // rolled back to A. A node that still runs B regards A as older. So this node must not
+        // regard B as older, and A gets no predecessor.
         let is_rollback = self.predecessor.as_ref() == starting;
         if is_rollback {
             return None;
@@ -107,8 +114,8 @@ impl Types {
     /// Determines the shapes of the types of `M` at the active version `in_force`. The `examples`
     /// are encoded values, for types whose shape cannot be discovered without a valid value.
     ///
-    /// The `fallback` is kept only if its version lies between `in_force` and this program's
-    /// version. Otherwise this program becomes the fallback.
+    /// The `fallback` is kept only while a rollback to it is possible: its version must be at least
+    /// `in_force`, and at most this program's version. Otherwise this program becomes the fallback.
     pub(super) fn of<M: AnyMachine>(
         in_force: u32,
         examples: Vec<Vec<u8>>,
@@ -122,9 +129,11 @@ impl Types {
         Self { in_force, version, shapes, fallback }
     }
 
-    /// Adapts the types for a new program that takes them over. The program that wrote them becomes
-    /// the fallback. If that program's version never became active, the fallback of an earlier
-    /// version stays.
+    /// Adapts the types for a new program that takes them over. Normally, the program that wrote
+    /// them becomes the fallback.
+    ///
+    /// The exception is a program whose version never became active. For example, if version 3
+    /// replaces version 2 while version 1 is still active, the fallback stays that of version 1.
     pub(super) fn for_a_successor(mut self) -> Self {
         if self.fallback.version == self.version {
             self.fallback.command = self.shapes.command().clone();

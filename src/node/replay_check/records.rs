@@ -5,12 +5,14 @@
 //! - The *marks*, which are the hashes of the state after an entry. The replay must reproduce them.
 //!   A node keeps its own marks in a file, the *journal*.
 //! - The description of the last *program* that served here. A program is a binary together with
-//!   its type of state machine.
+//!   its type of state machine, and is identified by a hash, its *fingerprint*.
 //! - The *shapes* of the types with which the cluster's data was written. A shape describes how a
 //!   type is serialized, and is discovered by *tracing* the type's `Deserialize`. Some types can be
 //!   traced only with a real value, called an *example*.
 //!
-//! The [parent module](super) describes the whole check.
+//! The state machine has numbered versions, and the cluster's *active* version (`in_force`) may be
+//! older than this binary's. A SQLite database also has an *edition*, which is the set of rules by
+//! which it applies entries. The [parent module](super) describes the whole check.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -33,7 +35,8 @@ use super::state_report::{Editions, StateReport};
 use super::whole_hash::Marker;
 use super::{Proof, skip_file};
 
-/// The part of the replay check that survives when a snapshot replaces the state.
+/// The data of the replay check that belongs to the state machine's thread. It is kept apart from
+/// the state machine, so that it survives when a snapshot replaces the state.
 pub(super) struct Records<M> {
     /// The settings and counters that the state machine shares with its server.
     pub(super) controls: Arc<Controls>,
@@ -61,14 +64,16 @@ pub(super) struct Records<M> {
     /// The last entry that was applied, for the error message about a mismatch. It is updated only
     /// while the replay is being verified.
     pub(super) last_entry: Option<Bytes>,
-    /// The last entry after which the hash of the whole state matched its mark.
+    /// The last entry after which the hash of the whole state matched its mark. The cause of a
+    /// later mismatch must lie after this entry.
     pub(super) same_until: u64,
     /// Whether a snapshot is being imported, so that the state is incomplete.
     pub(super) is_importing: bool,
     /// Whether the state is wrong, so that it must be neither committed nor recorded.
     pub(super) is_diverged: bool,
-    /// Whether the directory comes from a salvage, and `Context::index` must still jump past the
-    /// numbers that lost entries may have used.
+    /// Whether `Context::index` must still jump ahead after a salvage. A salvage creates a new
+    /// cluster from one data directory, and may lose entries. The application must not see the
+    /// indexes of those entries a second time.
     pub(super) is_salvaged: bool,
     /// Computes the marks of the current state.
     pub(super) marker: Marker,
@@ -97,6 +102,7 @@ impl<M: AnyMachine> Records<M> {
         if let Some(types) = &types {
             types.check::<M>(&source).map_err(|why| format!("{why}. Nothing was changed"))?;
         }
+        // Commands that were skipped once stay skipped, even if the operator's file is gone.
         if let Some(program) = &program {
             controls.skips.add(&program.skips);
         }
@@ -157,8 +163,13 @@ impl<M: AnyMachine> Records<M> {
         Ok(records)
     }
 
-    /// Records this program's `fingerprint`, its predecessor and the first edition that served
-    /// here. `program` is the one that last served here, if any.
+    /// Tells `proof.rollout` what it needs to classify the programs of the other voters:
+    ///
+    /// - this program's `fingerprint`;
+    /// - the fingerprint of its predecessor, which is the program that it has replaced;
+    /// - the newest edition that the first program to serve here supported.
+    ///
+    /// `program` is the one that last served here, if any.
     fn announce_program(
         controls: &Controls,
         proof: &Proof,
@@ -225,14 +236,19 @@ impl<M: AnyMachine> Records<M> {
     /// that this program can read them. `is_same_program` says whether this program wrote them.
     fn adopt(&mut self, types: Types, is_same_program: bool) {
         let types = if is_same_program { types } else { types.for_a_successor() };
+
+        // Take over the examples, and renew the collector, so that it accounts for them.
         for example in &types.shapes.examples {
             _ = self.controls.examples.add(example);
         }
         self.commands = self.controls.examples.in_commands::<M>();
 
-        // Keep the types with the highest active version. The fallback is the program to which the
-        // cluster may be rolled back, and a leader refuses commands that it could not read. So on a
-        // tie, prefer the earliest fallback, which knows the fewest commands.
+        // Keep the types with the highest active version.
+        //
+        // The types also name a *fallback*: the program to which the cluster may be rolled back.
+        // `controls.succeed` makes a leader refuse the commands that the fallback could not read.
+        // If the active versions are equal, prefer the types with the earliest fallback, because
+        // that program knows the fewest commands.
         let rank = |types: &Types| (types.in_force, Reverse(types.fallback.version));
         if self.types.as_ref().is_none_or(|known| rank(&types) > rank(known)) {
             self.controls.succeed(types.fallback.version, &types.fallback.command);
@@ -286,8 +302,10 @@ impl<M: AnyMachine> Records<M> {
 
         let (fingerprint, predecessor) =
             proof.rollout.fingerprints.get().cloned().unwrap_or_default();
+        // The file omits edition 1, which is the default.
         let first_edition = proof.rollout.first_edition.get().copied().filter(|it| *it > 1);
-        // `proven_up_to` is set when a program first serves, and does not change afterwards.
+        // `proven_up_to` is the last entry that the program had verified when it first served, so
+        // it does not change afterwards.
         let proven_up_to = match &self.program {
             Some(recorded) if recorded.fingerprint == fingerprint => recorded.proven_up_to,
             _ => self.at,

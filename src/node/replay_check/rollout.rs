@@ -7,13 +7,17 @@
 //! replied, which is too late for that client.
 //!
 //! So while binaries differ, a leader holds each reply back until it is *confirmed*: a majority of
-//! the voters reports the same state hash. If an *elder* responds, its hash must match too. An
-//! elder is a node that still runs the binary that this node has replaced. The confirmation takes
-//! two more round trips, and no disk write.
+//! the voters reports the same state hash as the leader. The confirmation takes two more round
+//! trips, and no disk write.
 //!
-//! If the hashes differ, the upgraded node stops: it *yields to* the elder. It does not yield if
-//! the elders have been unreachable, because clients may have received unconfirmed replies from the
-//! new binary meanwhile.
+//! That majority may consist of upgraded nodes, which all make the same mistake. So the leader also
+//! waits for the hash of an *elder*, a node that still runs the binary that this node has replaced:
+//!
+//! - If the elder's hash matches, the reply is sent.
+//! - If it differs, the upgraded node stops: it *yields to* the elder.
+//! - If no elder responds in time, the reply is sent anyway. A client may now have seen a result
+//!   that only the new binary gives, so the node no longer yields, until an elder has confirmed its
+//!   state again. `ElderStatus` tracks this.
 //!
 //! Two tasks run on the server's thread:
 //!
@@ -21,7 +25,9 @@
 //! - `confirm_replies` collects the hashes that confirm a leader's replies.
 //!
 //! A *program* is a binary together with its type of state machine, and is identified by its
-//! *fingerprint*. A *mark* holds the hashes of the state after one entry.
+//! *fingerprint*. A *mark* holds the hashes of the state after one entry. An *edition* is the set
+//! of rules by which a SQLite database applies entries. The polls also tell which editions the
+//! voters support, because a new cluster begins at the newest one that all of them have.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
@@ -59,8 +65,8 @@ const PAUSE: Duration = Duration::from_millis(20);
 pub(super) struct Rollout {
     /// The fingerprints of this program, and of the one that it has replaced.
     pub(super) fingerprints: OnceLock<(Option<String>, Option<String>)>,
-    /// The SQLite edition of the first program that served from this data directory. It is assumed
-    /// for a voter that has not responded, because that voter may still run the same program.
+    /// The edition of the first program that served from this data directory. A voter that has not
+    /// responded may still run that program, so it is assumed to support only this edition.
     pub(super) first_edition: OnceLock<u32>,
     /// The settings through which the state machine learns the results of the polls.
     pub(super) controls: OnceLock<Arc<Controls>>,
@@ -68,8 +74,8 @@ pub(super) struct Rollout {
     others: Mutex<BTreeMap<ServerId, Relation>>,
     /// Whether replies wait for an elder, and whether this node yields to one.
     elder_status: Mutex<ElderStatus>,
-    /// Whether every voter was last seen with this node's program or with release 0.1.0. Replies
-    /// then need no confirmation.
+    /// Whether every voter was last seen with this node's program, or with release 0.1.0, which
+    /// cannot confirm anything. Replies then need no confirmation.
     is_uniform: AtomicBool,
     /// Starts the next poll early.
     wake_poller: Notify,
@@ -103,6 +109,11 @@ enum Relation {
 ///
 /// Each matching hash from an elder advances the status by one step, from `Away` through `Back` to
 /// `InStep`. The status returns to `Away` when no elder responds.
+///
+/// One matching hash is not enough. Suppose that the status is `Away`, and an elder is asked about
+/// entry 10. Before it responds, the reply to entry 11 is sent without waiting for it. Its response
+/// says nothing about entry 11. From `Back` on, no reply is sent like that, so the response to the
+/// next question covers all replies.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 enum ElderStatus {
     /// Replies are sent without waiting for an elder.
@@ -212,12 +223,13 @@ impl Rollout {
         others.retain(|id, _| voters.contains(id));
         let is_uniform =
             others.values().all(|it| matches!(it, Relation::Same | Relation::OldRelease));
-        // `others` does not include this node.
+        // `voters` includes this node, but `others` does not.
         let knows_all = others.len() + 1 >= voters.len();
         let was_uniform = self.is_uniform.swap(is_uniform, SeqCst);
         drop(others);
 
-        // Replies now need confirmation, or no longer do. Wake everything that handles them.
+        // Replies now need confirmation, or no longer do. Wake `confirm_replies`, and make the
+        // state machine send the replies that no longer have to wait.
         if is_uniform != was_uniform {
             self.wake_confirmer.notify_one();
             handle.request_state_check();
@@ -270,8 +282,9 @@ pub(super) async fn follow_programs(proof: Arc<Proof>, handle: ReplicaHandle) {
             } else if let Some(elder) = elders.first() {
                 compare_with(*elder, leads, rollout, &handle).await;
             } else if !(leads && rollout.has_elder()) {
-                // No elder has responded. A leader that knows of an elder keeps its status here:
-                // `is_confirmed` changes it when a reply is actually sent without an elder.
+                // No elder has responded, so replies may be sent that no elder has confirmed. A
+                // leader that knows of an elder is exempt, because it sends those replies itself:
+                // its `is_confirmed` sets `Away` only when that really happens.
                 *lock(&rollout.elder_status) = ElderStatus::Away;
             }
         }
@@ -322,12 +335,13 @@ async fn poll_voters(
     elders
 }
 
-/// Compares this node's state with that of an elder. A difference counts only if `either_is_leader`
-/// is set, that is, if this node or the elder is the leader.
+/// Compares this node's state with that of an elder. A match advances the `ElderStatus`. A
+/// difference can stop this node, but only if `either_is_leader` is set, that is, if this node or
+/// the elder is the leader.
 ///
-/// The states may differ although all replies match. The routine comparison among servers notices
-/// that only many commands later, when this node may already have saved the wrong state in a
-/// snapshot.
+/// Confirming the replies is not enough, because the states may differ although all replies match.
+/// The routine comparison among servers notices that only many commands later, when this node may
+/// already have saved the wrong state in a snapshot.
 async fn compare_with(
     elder: ServerId,
     either_is_leader: bool,
@@ -351,7 +365,7 @@ async fn compare_with(
 }
 
 /// Returns whether the hash in a node's response matches `own`, or `None` if the node cannot tell.
-/// A node of release 0.1.0 counts as agreeing.
+/// A node of release 0.1.0 sends no hash, and counts as agreeing.
 fn agrees(answer: &Answer, own: Mark) -> Option<bool> {
     match answer {
         Answer::Old(_) => Some(true),
@@ -385,7 +399,8 @@ pub(super) async fn confirm_replies(proof: Arc<Proof>, handle: ReplicaHandle) {
             }
         };
 
-        // Confirming the latest mark releases the replies of all entries up to it.
+        // Confirming the latest mark releases the replies of all entries up to it. The state check
+        // makes the state machine send them.
         let Some(observation) = handle.observe().await else { return };
         if is_confirmed(mark, &observation.raft.configuration, rollout, &handle).await {
             rollout.confirmed.store(mark.index, SeqCst);
@@ -428,6 +443,7 @@ async fn is_confirmed(
         } else if awaits_elder {
             timeout_at(deadline, asking.join_next()).await.ok().flatten()
         } else {
+            // No further response is needed.
             None
         };
         let Some(Ok((id, answer))) = next_response else { break };

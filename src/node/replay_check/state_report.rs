@@ -6,7 +6,8 @@
 //! passing it to the state machine. The report is JSON, so that later releases can add fields.
 //!
 //! A *program* is a binary together with its type of state machine. A node is *proven* once it has
-//! verified its log replay. The [parent module](super) describes that check.
+//! verified its log replay. A *mark* holds the hashes of the state after one entry. The [parent
+//! module](super) describes the whole check.
 
 use std::time::Duration;
 
@@ -33,7 +34,8 @@ pub(crate) enum Question {
     State(ServerId),
     /// Asks, as a linearizable read, for the hash that the state has had after this entry.
     Hash(u64),
-    /// Asks this node to run the next step of its [`Scan`].
+    /// Runs the next step of a [`Scan`], which hashes the records of a `DiskMachine`. A node sends
+    /// this only to itself.
     Scan,
 }
 
@@ -74,8 +76,8 @@ pub(crate) struct StateReport {
 pub(crate) struct Editions {
     /// The newest edition that the node's binary supports.
     pub(crate) supported: u32,
-    /// The cluster's active edition. It is absent until the node has applied the cluster's first
-    /// session.
+    /// The cluster's active edition. It is absent until the node has applied the entry that opens
+    /// the cluster's first client session.
     pub(crate) active: Option<u32>,
 }
 
@@ -152,8 +154,9 @@ pub(crate) async fn ask(
     }
 }
 
-/// A node's latest scan: a pass that hashes all records of its `DiskMachine`, for the audit. The
-/// default value means that there was no scan since the node started.
+/// A node's latest scan: a pass that hashes all records of its `DiskMachine`. The nodes compare
+/// these hashes periodically, which is called an audit. The default value means that there was no
+/// scan since the node started.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Scan {
     /// The scan hashes the records as they were after the log entry with this index.

@@ -33,8 +33,8 @@ use super::state_report::{Answer, Question, ask};
 const OBSERVE_EVERY: Duration = Duration::from_millis(10);
 /// The pause between two questions to the same node.
 const ASK_EVERY: Duration = Duration::from_millis(25);
-/// The pause after proposing an empty entry to a leader of release 0.1.0, which sends the hash of a
-/// new entry after two heartbeats.
+/// The pause between two empty entries. A leader of release 0.1.0 cannot be asked for its state
+/// hash, but sends it two heartbeats after a new entry. So a node proposes empty entries to it.
 const EMPTY_ENTRY_EVERY: Duration = Duration::from_millis(250);
 /// How long a leader without a journal waits for the other voters. It also limits the wait for the
 /// proposal of an empty entry.
@@ -58,8 +58,11 @@ pub(crate) fn start_proof_tasks<M: AnyMachine>(proof: Arc<Proof>, handle: &Repli
     handle.run_beside(move || {
         spawn_local(keep_durable(proof.clone()));
         spawn_local(detect_stalls(proof.clone(), server.clone()));
+        // During a rolling upgrade, these two learn which binaries the voters run, and have the
+        // voters confirm a leader's replies.
         spawn_local(follow_programs(proof.clone(), server.clone()));
         spawn_local(confirm_replies(proof.clone(), server.clone()));
+        // The audit periodically compares the databases of the nodes.
         if M::IS_ON_DISK {
             spawn_local(audit(proof.clone(), server.clone(), M::NAME));
         }
@@ -110,7 +113,7 @@ async fn prove(proof: &Arc<Proof>, handle: &ReplicaHandle) {
         }
 
         // Let `Inquiry` decide whether the evidence is complete, and then wake the state machine's
-        // thread to act on the decision.
+        // thread to act on the decision. `catching_up` means that a snapshot is still being loaded.
         let leads_with_current_entry = leads && last_entry.term == raft.term;
         let has_applied_whole_log = applied == last_entry.index && !catching_up;
         let view = View {

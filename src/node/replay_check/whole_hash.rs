@@ -14,10 +14,11 @@ use tokio::time::Instant;
 
 use super::journal::Mark;
 
-/// Hashing for the journal takes at most 1/N of the time, averaged over `JOURNAL_PERIOD`.
+/// Hashing for the journal takes at most one part in this many of the time, which is 2 %, averaged
+/// over `JOURNAL_PERIOD`.
 const JOURNAL_SHARE: u32 = 50;
 const JOURNAL_PERIOD: Duration = Duration::from_secs(1);
-/// Hashing for other nodes takes at most 1/N of the time.
+/// Hashing for other nodes takes at most one part in this many of the time, which is 10 %.
 const REPORT_SHARE: u32 = 10;
 
 /// Computes the marks of a state, and keeps track of the two time budgets.
@@ -70,8 +71,9 @@ impl Marker {
         self.at_hand(machine, index)
     }
 
-    /// Returns the marks to report to another node. If that node has given up waiting for a slow
-    /// hash and asks again, it gets the same hash at once.
+    /// Returns the marks to report to another node. This hashes the whole state if the budget for
+    /// reports allows it. The result is kept, so a node that has given up waiting for a slow hash
+    /// gets that hash at once when it asks again.
     pub(super) fn state_report(&self, machine: &dyn OpenMachine, index: u64) -> Vec<Mark> {
         let began = Instant::now();
         if began >= self.next_for_report.get() {

@@ -50,7 +50,8 @@ impl GivenSettings {
             layers.set_default("insecure", "true");
         }
 
-        // If there is a certificate, tokens must not cross a network in plain text.
+        // Requests to the admin port (the setting `http`) carry tokens. If that port is reachable
+        // over a network, and there is a certificate, use HTTPS to protect them.
         if has_tls && layers.given("http").is_some_and(|admin| !is_loopback(admin)) {
             layers.set_default("https", "true");
         }
@@ -59,7 +60,8 @@ impl GivenSettings {
         let settings = &mut config.settings;
         settings.data = self.data;
 
-        // The builder's cluster name takes precedence over the setting `cluster`.
+        // The builder's cluster name takes precedence over the setting `cluster`. The text beside
+        // the UUID says in error messages where the UUID comes from.
         let named = match self.cluster.as_deref() {
             Some(name) => Some((name, parse_cluster(name)?)),
             None => settings.cluster.map(|uuid| ("`cluster`", uuid)),
@@ -72,6 +74,7 @@ impl GivenSettings {
                 check_loopback(address)?;
             }
         }
+        // `open` means that the operator has chosen to serve other hosts without tokens.
         let may_expose_admin_port = settings.tokens.is_some() || settings.http_settings.open;
         if !may_expose_admin_port && !is_loopback(&settings.http) {
             return Err(Invalid(format!(
@@ -81,7 +84,9 @@ impl GivenSettings {
             )));
         }
 
-        // The node must either join a cluster or bootstrap one.
+        // The node must either join a cluster or bootstrap one. Without `founders`, the initial
+        // members, it never bootstraps. A `replicas_file` takes the place of both lists: the
+        // membership then follows the number of servers in that file.
         if self.join.is_some() {
             config.founders.clear();
         } else if config.founders.is_empty() && config.replicas_file.is_none() {

@@ -3,7 +3,8 @@
 
 use rusqlite::{Connection, Result, Row};
 
-/// jangada's own table, which stores the checkpoint and the edition. Applications cannot use it.
+/// jangada's own table, which applications cannot use. It stores the checkpoint (how far the log
+/// has been applied) and the edition (the set of rules by which entries are applied).
 pub(super) const OWN_TABLE: &str = "_jangada";
 /// The table in which SQLite keeps the `AUTOINCREMENT` counters.
 pub(super) const SEQUENCES: &str = "sqlite_sequence";
@@ -120,7 +121,8 @@ pub(super) fn has_rowid(db: &Connection, table: &str) -> Result<bool> {
     Ok(describe(db, "index_info", table, |_| Ok(()))?.is_empty())
 }
 
-/// Returns the names of the shadow tables, in which FTS5 stores a virtual table.
+/// Returns the names of the shadow tables: the ordinary tables in which FTS5, SQLite's full-text
+/// search, stores the data of a virtual table.
 pub(super) fn shadow_tables(virtual_table: &str) -> [String; 5] {
     ["config", "content", "data", "docsize", "idx"].map(|it| format!("{virtual_table}_{it}"))
 }

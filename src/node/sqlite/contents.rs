@@ -1,6 +1,6 @@
 //! Reads the logical contents of a SQLite database: every stored value of the schema, the tables
-//! and the indexes. In edition 2, nodes hash these contents, and compare the hashes to detect a
-//! database that has diverged.
+//! and the indexes. Nodes hash these contents, and compare the hashes to detect a database that has
+//! diverged. They do so in edition 2, the second set of rules by which a database applies entries.
 //!
 //! Nodes cannot compare their files byte by byte. Each node commits at different times, and so
 //! stores the same data in different pages.

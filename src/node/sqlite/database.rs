@@ -122,7 +122,7 @@ impl<S: Schema> Database<S> {
             let client = self.client.with_timeout(time_left);
 
             // The query must time out before the client does, or its error would look like an
-            // outage.
+            // outage. So give the query a tenth less time, but at most 250 ms less.
             let margin = (time_left / 10).min(MIN_TIME_FOR_RETRY);
             answer = client.long_query(statement.clone().with_timeout(time_left - margin)).await?;
 

@@ -1,5 +1,8 @@
 //! Part of the differential test of the SQLite state machine: a [`Generator`] derives the random
 //! actions of one test run from a seed.
+//!
+//! An *edition* is the set of rules by which a database applies entries. Every run begins in
+//! edition 1, and is raised to edition 2 once.
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;

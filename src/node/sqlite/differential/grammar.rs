@@ -266,7 +266,8 @@ pub(super) struct Grammar<'a> {
     /// The values of the `?` placeholders that were generated, and are not yet bound to a
     /// statement.
     parameters: Vec<Value>,
-    /// Edition 1 keeps the bugs of release 0.1.2, so it gets no SQL that is known to trigger them.
+    /// Whether the database still applies entries by its first set of rules, edition 1. That
+    /// edition keeps the bugs of release 0.1.2, so it gets no SQL that is known to trigger them.
     is_first_edition: bool,
 }
 

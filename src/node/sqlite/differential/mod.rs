@@ -6,8 +6,12 @@
 //! The replicas apply the same log, but are treated differently:
 //!
 //! - Replica 0 is never restarted, and is the reference for the other two.
-//! - Replica 1 crashes and restarts, and runs the queries and the trials of transactions.
+//! - Replica 1 crashes and restarts, and runs the queries and the *trials*. A trial runs a
+//!   transaction on one node and rolls it back, so it must leave no trace.
 //! - Replica 2 is rebuilt from snapshots.
+//!
+//! An *edition* is the set of rules by which a replica applies entries. A run begins in edition 1,
+//! which keeps the bugs of release 0.1.2, and is then raised to edition 2.
 //!
 //! `JANGADA_SEEDS=FROM..TO` chooses the seeds of the ignored test. A failure is shrunk and printed.
 //!

@@ -70,10 +70,11 @@ impl Plain {
         migrated
     }
 
-    /// Sorts the rows of `sqlite_schema`, as a replica does when its edition is raised. Their order
-    /// decides which of two errors SQLite reports.
+    /// Sorts the rows of `sqlite_schema`, as a replica does when it moves to edition 2, its second
+    /// set of rules. If a statement has two errors, that order decides which one SQLite reports.
     pub(super) fn sort_schema(&self) {
         first_edition::sort_schema(&self.db).unwrap();
+        // The sort leaves defensive mode on. Switch it off again, and reload the schema.
         self.db.set_db_config(SQLITE_DBCONFIG_DEFENSIVE, false).unwrap();
         self.db.execute_batch("PRAGMA writable_schema = RESET").unwrap();
     }
@@ -142,8 +143,10 @@ fn select(db: &Connection, sql: &str) -> rusqlite::Result<Vec<Vec<Value>>> {
     db.prepare(sql)?.query_map([], values)?.collect()
 }
 
-/// Dumps the committed contents of a database file. The shadow tables of FTS5 are represented by
-/// their terms, because their layout depends on when SQLite has written them.
+/// Dumps the committed contents of a database file.
+///
+/// FTS5 keeps the index of a virtual table in shadow tables, whose layout depends on when SQLite
+/// has written them. So the dump has the indexed search terms instead of those tables' rows.
 pub(super) fn dump(file: &Path) -> Dump {
     let db = Connection::open_with_flags(file, OpenFlags::SQLITE_OPEN_READ_ONLY).unwrap();
     let mut dump = Dump::new();

@@ -68,12 +68,15 @@ impl Replica {
         let query = wire::query(Harbor::NAME, Some(&encode(statement)?));
         let answer: Result<Rows, SqlError> = results(&self.machine.query(&query)?)?.remove(0);
 
-        // The trial of a transaction is sent as a query too, but is never repeated.
+        // A trial, which runs a transaction and rolls it back, is sent as a query too. It is never
+        // repeated as a long query.
         let exceeds_budget = answer.as_ref().is_err_and(SqlError::exceeds_budget);
         if !exceeds_budget || statement.trial().is_some() {
             return Ok(answer);
         }
 
+        // A server commits before each long query, and then runs the query on another thread. Here
+        // it runs on this one.
         self.commit()?;
         let run_long_query = self.machine.detach_query(&query)?;
         Ok(results(&run_long_query())?.remove(0))

@@ -1,5 +1,9 @@
 //! A [`Run`] is one run of the differential test. It executes each action on three replicas of the
 //! SQLite state machine and on plain SQLite, and compares their results.
+//!
+//! The *version* of a database is the number of migrations that it has run. Its *edition* is the
+//! set of rules by which it applies entries. A run may raise each from 1 to 2. A *trial* runs a
+//! transaction on one replica, and rolls it back.
 
 use bytes::Bytes;
 use jangada_machine::internal::specimen::encode;
@@ -157,6 +161,8 @@ impl Run {
     /// the state machine does not apply the remaining commands, so there may be fewer replies.
     fn propose(&mut self, commands: &[Vec<Statement>]) -> Result<Vec<Reply>, String> {
         let commands = commands.iter().map(encode).collect::<Result<Vec<_>, _>>()?;
+        // The session's ID is 1, the index of the entry that opened it. Its requests need rising
+        // serial numbers, which the length of the log provides.
         let serial = self.log.len() as u64;
         let entry =
             wire::request(/* session */ 1, serial, commands.iter().map(|it| Item::Value(it)));
@@ -207,8 +213,10 @@ impl Run {
         let mut expected = self.plain.transaction(statements);
         for results in [&mut reply, &mut expected].into_iter().flatten() {
             for (rows, statement) in results.iter_mut().zip(statements) {
-                // Normalize `changes`. Plain SQLite keeps the previous count after a statement that
-                // is not DML, and counts nothing for a view.
+                // Normalize `changes`, the number of changed rows, where plain SQLite differs:
+                //
+                // - After a statement that is not DML, it keeps the previous count. Use 0.
+                // - For a write to a view, it counts nothing. Use the number of returned rows.
                 let is_dml =
                     ["INSERT", "REPLACE", "UPDATE", "DELETE"].contains(&&statement.text[..6]);
                 rows.changes = if is_dml { rows.changes.max(rows.rows.len() as u64) } else { 0 };
@@ -249,6 +257,7 @@ impl Run {
         if self.is_first_edition || self.coverage.contains_key("migrated") {
             return Ok(());
         }
+        // Raising the version to 2 makes the replicas run the migration.
         let outcome = self.append(&wire::raise(2))?;
         match (wire::refusal_of(&outcome), self.plain.migrate(Harbor::MIGRATIONS[1], 2)) {
             (None, Ok(())) => self.count("migrated", 1),
@@ -330,7 +339,8 @@ impl Run {
             Err(_) if !self.plain.is_sound() => return Ok(()),
             Err(error) => return Err(format!("the import fails: {error}")),
         }
-        // The first frame is the description, and the last is empty.
+        // The frames form a backup. Without the first, which describes the backup, and the empty
+        // last one, they are the chunks of a snapshot.
         let imported = Replica::restore(&frames[1..frames.len() - 1], Index(1))?;
         self.count("imported a file", 1);
         self.compare_dump("the imported file", &imported.file())

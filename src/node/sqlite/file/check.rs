@@ -33,7 +33,8 @@ pub(super) fn copy_and_check(source: &Path, copy: &Path, migrations: &[&str]) ->
         db.execute_batch(&format!("DROP TABLE IF EXISTS {table}"))?;
     }
 
-    // Check the schema.
+    // Check the schema. A search table is a virtual table of FTS5, SQLite's full-text search. Its
+    // presence adds rules for the other tables, views and triggers.
     let objects = catalog::objects(db)?;
     objects.iter().try_for_each(check_module)?;
     session.check_schema()?;

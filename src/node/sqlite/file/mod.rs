@@ -110,7 +110,8 @@ pub(super) fn read_file<S: Schema>(path: &Path, mut send: impl FnMut(&[u8]) -> b
     })?;
     let version = check::copy_and_check(path, &directory.path().join(FILE), S::MIGRATIONS)?;
 
-    // Open the copy as a state machine of the newest edition, which can then be exported.
+    // Open the copy as a state machine, which can then be exported. Give it the newest edition, or
+    // set of rules for applying entries, and commit that change.
     let mut machine = SqliteMachine::<S>::open(directory.path())?;
     machine.raise_edition()?;
     machine.commit(&[])?;
