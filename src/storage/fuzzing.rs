@@ -161,6 +161,8 @@ fn recover_arbitrary_records(mut data: &[u8]) {
         ];
         sequence += 1;
         let synced = sequence - u64::from(*lag).clamp(1, sequence);
+        // The record's head has its kind, its sequence number and the last fsynced record. The lag
+        // above is clamped, because a record with a lag of 0 is invalid.
         let head = (kinds[usize::from(*kind) % kinds.len()], sequence, synced);
         let mut bytes = Vec::new();
         record::write(&mut bytes, crc_seed, at, head, |out| out.extend(payload));

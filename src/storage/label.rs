@@ -80,7 +80,8 @@ pub trait Label {
     /// Returns the name of the state machine, if the disk has one.
     fn machine(&self) -> Option<MachineName>;
 
-    /// Sets the name in memory only, until the disk is closed.
+    /// Sets the name in memory only, until the disk is closed. A server does this if the name is
+    /// only a guess, or cannot be written.
     fn assume(&self, machine: MachineName);
 
     /// Sets the name durably.
@@ -120,6 +121,8 @@ pub impl MachineMismatch {
     /// its data belongs to, if that is known, and `runs` is the machine that was to start.
     fn of_contents(path: &Path, found: Option<MachineName>, runs: MachineName) -> Self {
         let path = path.to_owned();
+        // The contents can only distinguish the file store from a custom state machine. If neither
+        // side is the file store, the data may still belong to `runs`, but nothing proves that.
         match found {
             Some(found) if found == MachineName::FILES || runs == MachineName::FILES => {
                 Self::Contents { path, found, runs }

@@ -245,8 +245,8 @@ pub trait Storage: ChunkReader {
         0
     }
 
-    /// Returns the next stored chunk or list after `cursor`, and advances the cursor. The cursor
-    /// may start at any value.
+    /// Returns the next stored chunk or list after `cursor`, and advances the cursor. The server
+    /// uses this to check its chunks for corruption. The cursor may start at any value.
     ///
     /// Repeated calls cycle through all chunks, and return each once per cycle, however
     /// often it is referenced. Returns `None` if this call found no chunk to read, or if the
@@ -285,7 +285,7 @@ pub trait Storage: ChunkReader {
         false
     }
 
-    /// Returns the state of the space that the disk reserves for when it is full.
+    /// Returns the state of the *reserve*, the space that the disk sets aside for when it is full.
     fn reserve(&self) -> Reserve {
         Reserve::None
     }
@@ -305,9 +305,13 @@ pub trait Storage: ChunkReader {
         None
     }
 
-    /// Returns whether a snapshot should be saved now and the whole log compacted. That is the case
-    /// if it would free much space on a nearly full disk, or if a chunk that had to be replaced was
-    /// stored in the log. `unsaved` is the size of the entries after the latest snapshot.
+    /// Returns whether a snapshot should be saved now and the whole log compacted. If so, the
+    /// storage may start a new segment for that snapshot. There are two possible reasons:
+    ///
+    /// - The disk is nearly full, and compaction would free much space.
+    /// - A segment that the log still needs holds a corrupted chunk.
+    ///
+    /// `unsaved` is the size of the entries after the latest snapshot.
     #[doc(hidden)]
     fn prepare_to_shrink_log(&mut self, _unsaved: u64) -> bool {
         false

@@ -61,7 +61,8 @@ struct Chunk {
     bytes: Bytes,
     /// The write that stored the chunk.
     write: ChunkWrite,
-    /// How many snapshots had been saved when the chunk was last put.
+    /// How many snapshots had been saved when the chunk was last put. Even without a reference, the
+    /// chunk is kept until a later snapshot is durable, because that snapshot may name it.
     generation: u64,
 }
 
@@ -258,14 +259,15 @@ impl Storage for MemoryDisk {
         let replaced_log = if disk.log.survives_snapshot(last_included, keep_log) {
             None
         } else {
-            // A leader's snapshot replaces the log. That also ends the protection that
-            // `discard_chunks` gave to the incoming chunks.
+            // A leader's snapshot replaces the log, so its transfer is over. Clear the set of
+            // *incoming* chunks, which were kept from being dropped during the transfer.
             disk.last_append_term = disk.vote.term;
             disk.snapshots.set_incoming(BTreeSet::new());
             Some(std::mem::replace(&mut disk.log, MemoryLog::starting_after(last_included)))
         };
 
         let write = disk.record_write(Undo::Log(replaced_log));
+        // `prepare` changes the snapshot only if a known bug is switched on for testing.
         let snapshot = disk.snapshots.prepare(snapshot);
         disk.snapshots.save(write, snapshot);
         write
@@ -387,6 +389,7 @@ impl Disk {
         self.durable = covered;
 
         // Once a snapshot is durable, unreferenced chunks that were put before it are garbage.
+        // `generation` is the number of durable snapshots, so those chunks have a lower generation.
         if let Some((generation, _)) = self.snapshots.mark_durable(covered.write) {
             let referenced: BTreeSet<_> = self.snapshots.referenced().collect();
             self.chunks

@@ -7,7 +7,7 @@
 //!
 //! The oldest entries can leave memory in two ways. *Compaction* removes entries from the log,
 //! because a snapshot covers them. *Eviction* only frees their memory: they remain part of the log,
-//! and the owner of the `MemoryLog` reads them from its disk.
+//! and the segment log reads them from its disk.
 
 use std::collections::VecDeque;
 
@@ -16,9 +16,10 @@ use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
 use jangada_raft::{Entries, Entry, Index, Payload, Position, Term};
 
-/// Payloads of at least this many bytes are not copied when runs are packed. The file store may
-/// keep a file's content as a slice of such a payload, so a copy would not free the old buffer. The
-/// limit is lower in tests, whose segments are small.
+/// Packing copies small payloads into one buffer, so that their old buffers can be freed. Payloads
+/// of at least this many bytes are not copied. The file store may keep a file's content as a slice
+/// of such a payload, so a copy would not free the old buffer. The limit is lower in tests, whose
+/// segments are small.
 pub(super) const LARGE_PAYLOAD_BYTES: usize = if cfg!(test) { 32 } else { 16 << 10 };
 /// At least this many of the latest runs are not packed, because their entries are still being sent
 /// to other servers and to the state machine.
@@ -81,6 +82,7 @@ impl MemoryLog {
         self.unpacked = UNPACKED_RUNS;
         let start = self.runs.len() - 2 * UNPACKED_RUNS;
         let end = self.runs.len() - UNPACKED_RUNS;
+        // Each run is stored with its first index, so the difference counts the entries between.
         let entry_count = self.runs[end].0 - self.runs[start].0;
         if entry_count < UNPACKED_RUNS as u64 * SHORT_RUN_ENTRIES {
             let short_runs: Vec<_> = self.runs.drain(start..end).collect();

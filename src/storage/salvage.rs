@@ -154,10 +154,12 @@ pub(super) fn copy_to_new_cluster<D: Disk>(
     let mut lost_chunks = Vec::new();
     if let Some(snapshot) = old.snapshot() {
         lost_chunks = copy_chunks(old, fresh, ChunkWalk::new(snapshot.chunks.clone()), tolerance)?;
+        // Keep the log (`true`), because `fresh` was formatted to begin after this snapshot.
         fresh.save_snapshot(snapshot, true);
     }
 
-    // Copy the entries after the snapshot, in batches that fit into the log's backlog.
+    // Copy the entries after the snapshot. Wait for the disk after each batch, because the log
+    // fails if too many bytes are waiting to be written.
     loop {
         let entries = old.read(last, Index(u64::MAX), COPY_BATCH_BYTES);
         if entries.is_empty() {
@@ -194,8 +196,10 @@ fn copy_chunks<D: Disk>(
         let bytes = match old.chunk(&id).ok_or_else(|| old.chunk_error(id)) {
             Ok(bytes) => bytes,
             Err(error @ StorageError::ChunkLost { .. }) => {
-                // If a list is lost, the report cannot name the chunks that were in it. Only
-                // `Tolerance::Structure` accepts such a loss.
+                // A list is a chunk that holds the IDs of other chunks. If a list is lost, the
+                // report cannot name those chunks. `Tolerance::Chunks` accepts only losses that the
+                // report can name, so fail in that case. `Tolerance::Structure` accepts lost lists
+                // too.
                 if is_list(&id) && tolerance == Tolerance::Chunks {
                     return Err(SalvageError::NeedsChunk(error));
                 }
@@ -254,6 +258,7 @@ pub(super) fn force_new_cluster(
         None => state.base,
     };
     let snapshot = state.snapshot.last_included;
+    // A server with neither entries nor a configuration has received nothing since it joined.
     if last.index == Index(0) && state.snapshot.configuration == Configuration::default() {
         return Err(SalvageError::Joining);
     }
@@ -263,6 +268,7 @@ pub(super) fn force_new_cluster(
     let configuration = Configuration::new([old.server]);
     let entry = Entry { term, payload: Payload::Configuration(configuration.into()) };
     storage.append(last.index.next(), vec![entry].into());
+    // Clear the flag `recovering`, which would keep the server from voting for itself.
     storage.save_recovered();
     Ok(Salvage { last, snapshot, old_cluster: old.cluster, new_cluster, lost_chunks: Vec::new() })
 }

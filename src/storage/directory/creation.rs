@@ -59,8 +59,8 @@ impl DataPath {
         unanimous: bool,
     ) -> Result<(), DataDirError> {
         let servers = founding.snapshot.configuration.voters();
-        // The charter is the directory's record of how the cluster was bootstrapped. `new` is its
-        // initial value, which the server replaces later.
+        // The charter is the directory's record of which disks bootstrapped the cluster. The value
+        // `new` means that the initial members have not agreed on a charter yet.
         let founders = Founders { servers, unanimous, charter: Some("new".to_owned()) };
         let levels = Levels { founding: Some(level), ..Levels::FIRST };
         create_directory(self, identity, &founders, levels, None, || {
@@ -112,8 +112,9 @@ impl DataPath {
     }
 }
 
-/// Creates a data directory. The callback `make_log` must create the log, under the name `log.new`.
-/// Returns the callback's result.
+/// Creates a data directory, and records `identity`, `founders`, `levels` and `machine` in its file
+/// `identity`. The callback `make_log` must create the log, under the name `log.new`. Returns the
+/// callback's result.
 pub(super) fn create_directory<T>(
     data: &DataPath,
     identity: &Identity,
@@ -135,9 +136,9 @@ pub(super) fn create_directory<T>(
     }
 
     // Check that the directory is unused before locking it, because locking would leave a lock file
-    // among someone else's files. If another process has locked the directory, go on anyway:
-    // locking then fails with a more helpful error. Repeat the check under the lock, in case the
-    // directory has changed meanwhile.
+    // among someone else's files. If another process holds the lock (`holder`), ignore a failed
+    // check: locking then fails with the more helpful error that the directory is in use. Repeat
+    // the check under the lock, in case the directory has changed meanwhile.
     if let Err(error) = ensure_unused(data)
         && volume.holder(path).is_none()
     {
@@ -151,8 +152,9 @@ pub(super) fn create_directory<T>(
     let _ = volume.make_private(path);
 
     if data.join(NEW_LOG).is_dir() {
-        // An earlier attempt was interrupted. Remove its other files first, before `make_log`
-        // removes its `log.new`. If a crash left those files without `log.new`, they would look
+        // An earlier attempt was interrupted. Remove the file `identity`, and any files of a custom
+        // state machine that a salvage has copied here (`node_files`). Do so before `make_log`
+        // removes the old `log.new`. If a crash left those files without `log.new`, they would look
         // like the files of a server that has lost its log.
         node_files::remove(data);
         data.join(IDENTITY_FILE).remove_file().and_then(|()| data.sync_dir()).map_err(failed)?;
@@ -250,6 +252,7 @@ fn ensure_unused(data: &DataPath) -> Result<(), DataDirError> {
             | Some("s3-secret")
             // These entries exist on an empty volume of ext4, NetApp or ZFS.
             | Some("lost+found" | ".snapshot" | ".zfs") => true,
+            // A finished directory has these too, so accept them only beside `log.new`.
             Some(IDENTITY_FILE | node_files::SKIP | node_files::APPLIED) => was_interrupted,
             _ => false,
         };

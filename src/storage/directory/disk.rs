@@ -26,8 +26,8 @@ use crate::disk::{Change, Disk, DiskError, Outcome, bytes_written};
 /// A disk that hands each batch to a worker thread. The channels to and from the worker have a
 /// capacity of one, because there is never more than one batch in flight.
 ///
-/// Dropping this waits for the batch in flight, so that nothing writes to the directory after its
-/// owner has released it.
+/// Dropping this waits for the batch in flight, so that nothing writes to the directory after the
+/// server has closed it.
 pub(crate) struct FileDisk {
     reader: Reader,
     /// This is `None` only while the disk is being dropped.
@@ -95,7 +95,8 @@ impl Worker {
             wake();
         }
 
-        // Do the housekeeping last, so that it does not delay the outcome.
+        // Do the housekeeping last, so that it does not delay the outcome. First drop the batch's
+        // large ("streamed") payloads from the page cache, unless they will be read soon.
         if !expects_reads {
             self.writer.drop_streamed_pages();
         }

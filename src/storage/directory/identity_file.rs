@@ -3,7 +3,7 @@
 //!
 //! | line | meaning |
 //! |---|---|
-//! | `format N` | the feature level that a binary must support, plus 1000 for a named state machine |
+//! | `format N` | which binaries may open the directory (see below) |
 //! | `cluster UUID`, `server N` | the cluster and the server that the directory belongs to |
 //! | `founders N,N,...` | the initial members, as `jangada init` or `salvage` has named them |
 //! | `founding unanimous` | bootstrapping needs all initial members, not only a majority |
@@ -11,24 +11,32 @@
 //! | `machine NAME` | the state machine, once a server has started from the directory |
 //! | `charter ...` | distinguishes two bootstraps of the same cluster |
 //!
-//! A server raises `format` before it stores any data of a higher feature level, so that older
-//! binaries refuse the directory. If the server takes part in the first election, `founding-level`
-//! becomes the format.
+//! **The format** keeps older binaries away from data that they do not understand. It is the
+//! feature level that a binary must support, and a server raises it before it stores any data of a
+//! higher level. A server that takes part in the cluster's first election raises it to the value of
+//! `founding-level`. If the directory belongs to a custom state machine that has a name, 1000 is
+//! added, so level 2 is written as `format 1002`.
 //!
-//! The *charter* records how the cluster was bootstrapped. The line has three forms:
+//! **The charter** distinguishes two clusters that were bootstrapped with the same cluster UUID and
+//! settings. Each initial member draws a random UUID for its disk. Before the first vote, these
+//! members agree on a list of their disk UUIDs, which is the charter. The line has three forms:
 //!
-//! - `charter new` is written by `jangada init`.
-//! - `charter salvaged TERM` is written by a salvage. It is valid only as long as the server's
-//!   current term is still `TERM`.
+//! - `charter new` is written by `jangada init`. No charter has been agreed yet.
+//! - `charter salvaged TERM` is written by a salvage, which turns one server's data into a new
+//!   cluster that begins in `TERM`. The line says that this cluster has not started yet, so it is
+//!   ignored once the server has a later term.
 //! - `charter DISK ROUND N=DISK,...` is written by a server before it votes or accepts an entry.
-//!   `DISK` is a UUID that identifies the server's own disk, or `-` if the server has joined.
+//!   `DISK` is the UUID of the server's own disk, or `-` if the server has joined.
 //!   `ROUND` is the round of the bootstrap protocol in which the initial members agreed. The list
-//!   has the ID and the disk UUID of each initial member that took part.
+//!   has the server ID and the disk UUID of each initial member that took part.
 //!
-//! The bootstrap ID is the XOR of the disk UUIDs in that list, with the version bits set to 4. A
-//! cluster has no bootstrap ID if the list is `-`, if the list contains the nil UUID (an initial
-//! member of an older release), or if a directory with entries has no list. Older releases keep the
-//! `charter` line, and ignore it.
+//! The cluster's *bootstrap ID* is the XOR of the disk UUIDs in that list, with the UUID version
+//! bits set to 4. Older releases keep the `charter` line, but ignore it and draw no disk UUID. So a
+//! cluster has no bootstrap ID in these cases:
+//!
+//! - The list is empty, which is written as `-`.
+//! - The list contains the nil UUID, which stands for an initial member of an older release.
+//! - The directory has log entries, but no list.
 
 use std::io;
 use std::num::ParseIntError;

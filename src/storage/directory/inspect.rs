@@ -68,6 +68,7 @@ impl DataPath {
     /// Returns whether a server of the file store can start from this directory, even if its log is
     /// corrupted.
     pub fn starts_despite_corruption(&self, identity: Identity) -> bool {
+        // `admits` also accepts a directory that records no state machine, as in release 0.1.0.
         let is_file_store = self.machine().is_ok_and(|name| MachineName::FILES.admits(name));
         let mut disk = CorrectedDisk::new(Reader::read_only(&self.join(LOG)));
         is_file_store && disk.has_usable_log(&identity, &self.options)

@@ -14,7 +14,8 @@ use crate::label::{Label, MachineMismatchExt};
 /// its state machine. The name is stored in the line `machine` of the file `identity`.
 pub(super) struct DirectoryLabel {
     data: DataPath,
-    /// The name that is in effect. After `assume`, it may differ from the name in the file.
+    /// The name that is in effect. It may differ from the name in the file, because `assume` sets
+    /// it in memory only.
     machine: Cell<Option<MachineName>>,
 }
 

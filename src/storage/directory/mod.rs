@@ -358,10 +358,13 @@ impl DataPath {
         let disk = FileDisk::open(&folder, lock, metrics.clone(), Arc::clone(&wake));
         let disk = disk.map_err(|error| failed(error.into()))?;
 
-        // Recover the log. `shares_payloads` is false only for a named custom state machine, so it
-        // also decides how much corruption is tolerated. The file store can do without corrupted
-        // entries that its snapshot covers. A custom state machine may need those entries to roll
-        // back to its previous binary.
+        // Recover the log. How much corruption is tolerated depends on the state machine. The file
+        // store can do without corrupted entries that its snapshot covers. A custom state machine
+        // may need those entries to roll back to its previous binary.
+        //
+        // `shares_payloads` says whether snapshots may refer to payloads in the log. It also serves
+        // to tell the two cases apart, because it is false only if the directory records the name
+        // of a custom state machine.
         let options = Options { shares_payloads: label.shares_payloads(), ..self.options };
         let opened = if options.shares_payloads {
             SegmentLog::open_despite_corruption(disk, identity, options)

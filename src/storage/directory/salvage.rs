@@ -50,20 +50,22 @@ impl DataPath {
 
         // The new directory has the same server as its only initial member.
         let identity = Identity { cluster, ..old_identity };
-        // The charter is the directory's record of how the cluster was bootstrapped. Put the term
-        // in which the new cluster begins into it. If the directory is later found in a higher
-        // term, a server has run on it.
+        // The charter is the directory's record of how the cluster was bootstrapped. The value
+        // `salvaged TERM` tells the server that it has yet to bootstrap the new cluster, which
+        // begins in `TERM`. A server whose term is already higher knows that the new cluster has
+        // started, and ignores the value.
         let first_term = old.log.load().persistent.current_term.0 + 1;
         let charter = Some(format!("salvaged {first_term}"));
         let servers = vec![old_identity.server];
         let founders = Founders { servers, unanimous: false, charter };
+        // Keep the old directory's feature level, because the data is the same.
         let levels = Levels { founding: None, ..identity_file::levels(self)? };
 
         let old_charter = identity_file::founders(self)?.charter;
         let former = FormerCluster { members: last_members(&old.log), charter: old_charter };
 
         // Create the new directory. The callback copies the log and, for a custom state machine,
-        // the files that the node keeps beside the log.
+        // the files that it keeps beside the log (`node_files`).
         let salvage = create_directory(new, &identity, &founders, levels, self.machine()?, || {
             create_log(new, &identity, &salvaged_state(&old.log))?;
             let folder = new.join(NEW_LOG);

@@ -91,8 +91,8 @@ enum Spare<T> {
     GivenUp,
     /// There is no spare file yet.
     Wanted,
-    /// The file is open and has its full size. The number says how many of its bytes have been
-    /// written, and so need no zeros.
+    /// The file is open and has its full size. The number is the offset up to which the file has
+    /// been written, with zeros or as an earlier segment. Only the rest still needs zeros.
     Begun(T, u64),
 }
 
@@ -218,7 +218,7 @@ impl<F: Vfs> Writer<F> {
 
         // Removals come first, because they free space.
         //
-        // If the batch also creates a file, its removed segments are not kept for recycling. The
+        // If the batch also creates a file, the segments that it removes are not recycled. The
         // new file could overwrite one of them, and until the directory is fsynced, a crash may
         // bring that segment back under its old name.
         let creates_files = changes.iter().any(|it| matches!(it, Change::Create { .. }));
@@ -409,6 +409,7 @@ impl<F: Vfs> Writer<F> {
             }
             _ => match self.recycled.pop() {
                 Some(recycled) => {
+                    // A recycled file counts as written to its end, so it needs no zeros.
                     Ok((self.vfs.recycle(&recycled_name(recycled), SPARE)?, full_size))
                 }
                 None => self.create_allocated(SPARE, full_size),

@@ -46,6 +46,7 @@ impl<D: Disk> SegmentLog<D> {
             } else if self.failure.is_some() || self.retry_at.is_some() {
                 return;
             } else if self.packs.is_releasing() {
+                // Drop unreferenced chunks, which may make further files obsolete.
                 self.release_some();
             } else if !self.obsolete_files.is_empty() {
                 // Reset the rate limit of removals, so that the next one is due at once.
@@ -98,7 +99,8 @@ impl<D: Disk> SegmentLog<D> {
         }
     }
 
-    /// Returns whether all data records are protected, and no link is waiting to be written.
+    /// Returns whether all data records (votes, entries and snapshots) are protected, and no link
+    /// is waiting to be written. `written` is the sequence number of the last data record.
     pub(super) fn is_protected(&self) -> bool {
         self.protected >= self.written.0 && self.links.is_empty()
     }
@@ -115,6 +117,7 @@ impl<D: Disk> SegmentLog<D> {
     /// Assembles the next batch from the waiting records, removals and chunks, and submits it to
     /// the disk.
     fn submit_batch(&mut self, now: Time) {
+        // On a full disk, first remove files in a batch of their own, which needs no space.
         if self.full && !self.obsolete_files.is_empty() {
             return self.submit_removals(now);
         }
@@ -144,6 +147,7 @@ impl<D: Disk> SegmentLog<D> {
             with_chunks = false;
         }
         if with_chunks {
+            // The *deferred* chunk writes found no space in an earlier batch, and are retried.
             changes.append(&mut self.deferred_chunks);
             self.packs.fill(&mut changes);
             batch.has_chunks = true;
@@ -193,6 +197,8 @@ impl<D: Disk> SegmentLog<D> {
             outcome = Outcome::Done;
         }
 
+        // The disk tries to replenish its reserve after a batch. Schedule the next attempt, in case
+        // the reserve is incomplete and no other batch follows.
         self.probe = Some(now + RETRY);
         match outcome {
             Outcome::Done => {
@@ -238,6 +244,8 @@ impl<D: Disk> SegmentLog<D> {
             self.packs.release(snapshot.chunks.iter().copied());
         }
         self.packs.release_older(generation);
+        // The *doubtful* segments were kept at startup because a part of the old snapshot was lost,
+        // so it was unknown whether they held its chunks. The new snapshot settles that.
         self.obsolete_files.extend(std::mem::take(&mut self.doubtful_files));
         self.release_some();
     }
@@ -251,6 +259,8 @@ impl<D: Disk> SegmentLog<D> {
 
     /// Advances compaction by one step, and collects garbage in the packs.
     pub(super) fn reclaim_space(&mut self) {
+        // Tell `segments` which entries remain, so that it can plan to drop the segments before
+        // them.
         self.segments.set_needed(self.log.base, self.extents.first_segment(), self.sequence);
 
         // Old segments can be removed only after the header of a new segment states that the log
@@ -262,6 +272,7 @@ impl<D: Disk> SegmentLog<D> {
             // The next batch frees space, so let it use the reserve even if it also has entries.
             self.purpose.makes_room = true;
             if required_sequence <= self.synced {
+                // The size is 0 because no record is waiting: only the header matters.
                 self.begin_segment(0);
                 self.batch_requested = true;
             }
@@ -286,6 +297,7 @@ impl<D: Disk> SegmentLog<D> {
             Reserve::Whole => self.full || self.is_nearly_full(),
             Reserve::Spent => true,
         };
+        // `Some(bytes)` asks for space now, and allows that many bytes of chunks to be copied.
         let free_space = if needs_space { Some(self.space_for_rewriting()) } else { None };
         self.obsolete_files.extend(self.packs.collect_garbage(&self.disk, free_space));
         self.batch_requested |= self.packs.is_waiting();
@@ -317,6 +329,8 @@ impl<D: Disk> SegmentLog<D> {
         self.push(kind, size as usize, payload);
 
         let backlog = self.queued_bytes + self.batch.as_ref().map_or(0, |batch| batch.bytes);
+        // Allow for the snapshot's record on top of the limit. That record may be large, which does
+        // not mean that the disk is slow.
         self.check_backlog(backlog, self.options.backlog_bytes + self.snapshot_bytes);
         at
     }
@@ -378,6 +392,8 @@ impl<D: Disk> SegmentLog<D> {
             None => (at, Vec::new()),
         };
 
+        // Payloads of `MIN_UNCOPIED` bytes or more are not copied into the buffer. They are
+        // returned as *gaps*, and get writes of their own.
         bytes.reserve(size.min(MIN_UNCOPIED));
         let gaps = record::write_with_gaps(&mut bytes, crc_seed, at, numbers, payload);
         self.segment.at = self.queue_writes(write_at, bytes, gaps);

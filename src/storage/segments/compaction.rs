@@ -9,9 +9,9 @@
 //! the *beginning* of the log, which is the first segment that is needed. A removal has three
 //! steps:
 //!
-//! 1. A later beginning is *planned*.
-//! 2. The header of the next new segment *states* that beginning, provided that the records that
-//!    had been written at step 1, such as the snapshot's, are durable by then.
+//! 1. A later beginning is *planned*. It relies on the records written so far, such as the
+//!    snapshot's, which may not be durable yet.
+//! 2. Once those records are durable, the header of the next new segment *states* that beginning.
 //! 3. When that header is durable, the segments before the beginning are removed.
 //!
 //! If a crash interrupts step 3, the last readable header shows that the leftover segments are not
@@ -148,8 +148,9 @@ impl Segments {
                 let at = file.bytes - LINK_BYTES as u64;
                 let mut bytes = Vec::with_capacity(LINK_BYTES);
                 // A link has no sequence number of its own. It repeats the number of the record
-                // before the successor's header. Like every record, it must state a lower number as
-                // synced.
+                // before the successor's header. Every record also names the last synced record,
+                // and is valid only if that number is lower than its own. So if the successor's
+                // header is record 50, the link has the number 49, and names 48 as synced.
                 let numbers = (RecordKind::Link, next_header - 1, next_header - 2);
                 record::write(&mut bytes, crc_seed, at, numbers, |out| {
                     out.extend(number.to_le_bytes());
@@ -188,6 +189,8 @@ impl Segments {
         };
         let place = self.files.partition_point(|segment| segment.number < first_needed);
         let header = self.files.get(place).and_then(|segment| segment.header);
+        // A beginning includes the sequence number of its segment's header, so the log cannot begin
+        // at a segment whose header was torn.
         let Some(sequence) = header else { return };
 
         let is_after_planned = self.planned.is_none_or(|(planned, _)| planned.file < first_needed);

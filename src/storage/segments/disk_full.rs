@@ -9,6 +9,10 @@
 //! A disk may also keep a *reserve*, one segment's worth of space that only short files may use. It
 //! is meant for the writes that free space. Entries may use a part of it only when the server
 //! allows that (`Storage::use_reserve`).
+//!
+//! The disk applies its writes in *batches*. A batch may have two kinds of writes: the log's
+//! records, which go to segments, and the chunks of snapshots, which go to packs. If a batch finds
+//! no space, its records return to `queue`, and its chunks wait in `deferred_chunks`.
 
 use jangada_raft::Time;
 
@@ -24,8 +28,8 @@ const REMOVALS_WHEN_FULL: usize = 64;
 /// leaves room for further small writes, each of which would otherwise need a file of its own.
 pub(super) const SHORT_FILE_PART: u64 = 64;
 
-/// The bytes of the reserve that chunks never use. They are left for the record that saves the
-/// chunks' snapshot, and for the headers of short files. This matters only where segments are as
+/// The bytes of the reserve that chunks never use. They are left for the snapshot record that
+/// follows the chunks, and for the headers of short files. This matters only where segments are as
 /// small as in a simulation.
 const RECORDS_BYTES: u64 = 2 << 10;
 
@@ -69,6 +73,7 @@ impl<D: Disk> SegmentLog<D> {
             return false;
         }
         if self.purpose.may_use_reserve {
+            // The queued entries have this permission already, so nothing has changed.
             return false;
         }
 
@@ -99,6 +104,7 @@ impl<D: Disk> SegmentLog<D> {
     pub(super) fn next_turn(&mut self) -> (bool, bool) {
         let alternates = self.full && !self.queue.is_empty();
         let has_chunks = !self.deferred_chunks.is_empty() || self.packs.is_waiting();
+        // `chunks_alone` still describes the previous batch, so negating it passes the turn.
         self.chunks_alone = alternates && has_chunks && !self.chunks_alone;
 
         let includes_log = !self.chunks_alone;
@@ -122,6 +128,7 @@ impl<D: Disk> SegmentLog<D> {
     /// Returns whether these chunks may be written to short files, and so use the reserve. They
     /// must leave an eighth of the reserve for the log, which must still be able to write votes.
     fn may_shorten_chunks(&self, chunks: &[Change]) -> bool {
+        // A disk without a reserve has nothing to protect.
         let Some(left) = self.disk.reserve() else { return true };
         let whole = self.options.segment_bytes;
         // Set `RECORDS_BYTES` aside, unless the whole reserve is no larger than that. Chunks could
@@ -171,6 +178,7 @@ impl<D: Disk> SegmentLog<D> {
         self.obsolete_files.extend(removals.iter().map(Change::file));
         let (mut log, mut chunks): (Vec<_>, Vec<_>) =
             other_changes.into_iter().partition(|change| matches!(change.file(), FileId::Log(_)));
+        // If the batch had both records and chunks, one of the two may fit on its own.
         let can_split = !log.is_empty() && !chunks.is_empty();
         log.append(&mut self.queue);
         chunks.append(&mut self.deferred_chunks);
@@ -186,6 +194,8 @@ impl<D: Disk> SegmentLog<D> {
         self.batch_requested = true;
         self.withdraw_dropped_chunks();
 
+        // Only if no file could be changed does the disk count as full. A `retry_at` of `None`
+        // means that the retry happens at once.
         if !is_log_shorter && !are_chunks_shorter {
             self.full = true;
             self.retry_at = if can_split { None } else { Some(now + RETRY) };
@@ -201,7 +211,8 @@ impl<D: Disk> SegmentLog<D> {
         for place in 0..changes.len() {
             let Change::Create { file, bytes, urgent } = changes[place] else { continue };
 
-            // The file must hold everything that is written to it and, if it is a segment, a link.
+            // The file must hold everything that is written to it. A segment also needs space for
+            // its *link*, the record at its end that names the next segment.
             let write_ends = changes.iter().filter_map(|change| match change {
                 Change::Write { at, bytes, .. } if change.file() == file => {
                     Some(at + bytes.len() as u64)
@@ -211,7 +222,8 @@ impl<D: Disk> SegmentLog<D> {
             let link_bytes = if matches!(file, FileId::Log(_)) { LINK_BYTES as u64 } else { 0 };
             let needed_bytes = write_ends.max().unwrap_or(0) + link_bytes;
             let short_bytes = needed_bytes.next_multiple_of(size_unit).min(bytes);
-            // An `urgent` file may already use the reserve.
+            // Nothing changes for a file that cannot shrink and is already `urgent`, which means
+            // that it may use the reserve.
             if urgent && short_bytes == bytes {
                 continue;
             }
@@ -241,6 +253,9 @@ impl<D: Disk> SegmentLog<D> {
 /// times its own size, plus 1/32 of the reserve. Without that exception, chunks could take so much
 /// of the reserve that not even a small entry that deletes a file could be written, and nothing
 /// would ever free space.
+///
+/// For example, with a reserve of 16 MiB and a `part` of 4, a write of 1 MiB must leave 4 MiB. A
+/// write of 1 KiB must leave only 4 KiB + 512 KiB.
 fn leaves_enough(left: u64, whole: u64, bytes: u64, part: u64) -> bool {
     let after_large_write = whole / part;
     let after_small_write = 4 * bytes + whole / 32;

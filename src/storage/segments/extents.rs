@@ -114,6 +114,8 @@ impl Extents {
         last: Index,
         max_bytes: u64,
     ) -> Result<MemoryLog, StorageError> {
+        // `Term(0)` is a placeholder for the term of the entry `after`. That term does not matter,
+        // because the caller uses only the entries that follow.
         let mut found = MemoryLog::starting_after(Position::new(Term(0), after));
         // Start at the extent that contains the first requested entry.
         let begun_extents = self.extents.partition_point(|extent| extent.first <= after.next());
@@ -157,6 +159,9 @@ impl Extents {
                 let unreadable = || StorageError::Unreadable { file, at: buffer_start + at as u64 };
                 let record = Record::read(&buffer, at, crc_seed).ok_or_else(unreadable)?;
                 if record.kind == RecordKind::Entries {
+                    // The record's entries must begin at or before `next`, or some are missing.
+                    // Take those from `next` up to `end`. `slice` ignores any part of that range
+                    // that the record does not have.
                     let entries =
                         decode_entries(&record, &buffer).filter(|(first, _)| *first <= next);
                     let (first, entries) = entries.ok_or_else(unreadable)?;

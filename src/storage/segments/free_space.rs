@@ -1,18 +1,19 @@
 //! The segment log measures its *free space*, which is how many bytes of large entries still fit
-//! on the disk, and saves space when that runs low. The measure leaves out the *headroom*, which
-//! is kept for small entries, and some *slack* for packs and other files.
+//! on the disk, and saves space when that runs low. Two amounts do not count as free space: the
+//! *headroom*, which is kept for small entries, and some *slack*, which is kept for packs (the
+//! files with the chunks of snapshots) and for other files.
 //!
 //! Full-size segments and packs take up much of a small disk, and so does the deleted (*dead*) data
 //! in them. So while the free space is less than [`LITTLE_SPACE`] segments:
 //!
-//! - The last segment that fits is as large as the space that is left, and a pack is as large as
-//!   the chunks that wait for it.
+//! - If a full-size segment no longer fits, a new segment takes only the space that is left.
+//! - A new pack is only as large as the chunks that are waiting to be written.
 //! - A file is rewritten when a quarter of it is dead (`packs/garbage.rs`).
 //! - An idle server abandons the segments of its log if they hold much dead data. It starts a
 //!   *short* segment, which is much smaller than usual, and saves a snapshot there. Then the log
 //!   needs no earlier segment.
 //!
-//! The cleanup for full disks (`disk_full.rs`) cannot replace these measures. The server refuses
+//! The cleanup for full disks (`disk_full.rs`) cannot replace these steps. The server refuses
 //! large writes while small ones still fit, so the disk may stay nearly full permanently, without
 //! ever triggering that cleanup.
 
@@ -45,7 +46,8 @@ impl<D: Disk> SegmentLog<D> {
         let headroom = (disk_size / HEADROOM_PART).clamp(segment_bytes / 16, 2 * segment_bytes);
         let slack = segment_bytes / SLACK_PART;
 
-        // Count the space on the disk and in the current segment, less the slack and the headroom.
+        // Add the free space of the disk and the unused rest of the current segment. Subtract the
+        // slack, the headroom, and the segments that are queued but whose files may not exist yet.
         let unallocated = disk_free.saturating_sub(self.segments.bytes_to_create(self.synced));
         let (on_disk, in_segment) =
             if self.is_out_of_space() { (0, 0) } else { (unallocated, self.rest()) };
@@ -53,6 +55,8 @@ impl<D: Disk> SegmentLog<D> {
             on_disk.saturating_sub(slack).saturating_add(in_segment).saturating_sub(headroom);
         self.free_space = Some(free_space);
 
+        // Tell the packs whether space is short and, if so, how many bytes their new files may
+        // take.
         if self.little_space().is_none() {
             self.packs.set_little_space(None);
             // Leave room for a full-size pack, which the next snapshot may create.
@@ -76,10 +80,13 @@ impl<D: Disk> SegmentLog<D> {
         let unit = (full_size / SHORT_FILE_PART).max(1);
         let slack = full_size / SLACK_PART;
 
-        // A record that fits into one unit may use the slack. A larger record must leave it free.
+        // `min_free` is the space that the disk must have for a shorter segment to be considered. A
+        // record that fits into one unit may use the slack. A larger record must leave it free.
         let min_free = if needed <= unit { unit } else { needed + slack };
         let bytes = match self.disk.space() {
             Some((free, _)) if free >= min_free => {
+                // Take what is left after the queued segments and the slack, rounded down to whole
+                // units. The result is at least one unit, and at most the full size.
                 let taken = self.segments.bytes_to_create(self.synced) + slack;
                 let left = free.saturating_sub(taken);
                 if left < full_size { (left - left % unit).max(unit) } else { full_size }
@@ -102,12 +109,15 @@ impl<D: Disk> SegmentLog<D> {
         {
             return true;
         }
+        // If the free space is unknown or used up, the only rule is that at least two segments must
+        // become free.
         if self.free_space.is_none() || self.is_out_of_space() {
             return self.segments.frees_several();
         }
 
-        // If space is short, freeing even one segment is a reason. In any case, the space that is
-        // freed must exceed the space that is wasted.
+        // Freeing a single segment is enough if the disk is nearly full, or if the current segment
+        // is a short one. In any case, the space that is freed must exceed the unused rest of the
+        // current segment, which is wasted.
         let is_current_short = self.segment.bytes < self.options.segment_bytes;
         let has_reason = self.segments.frees_several() || self.is_nearly_full() || is_current_short;
         has_reason && self.gain_from(self.segments.unneeded()) > self.rest()
@@ -125,11 +135,15 @@ impl<D: Disk> SegmentLog<D> {
         }
 
         let full_size = self.options.segment_bytes;
+        // The gain is the dead data in all segments. The unused rest of the current segment does
+        // not count, because it is free space already.
         let gain = self.gain_from(self.segments.all()).saturating_sub(self.rest() + unsaved);
         let short_size = self.short_segment_bytes();
-        // Three short files must fit: this segment, a pack and the next segment. Otherwise, writes
-        // would have to wait for space.
+        // Three short files must fit on the disk: the new segment, a pack for the snapshot's
+        // chunks, and the segment after the new one. Otherwise, writes would have to wait for
+        // space.
         let fits = self.disk.space().is_some_and(|(free, _)| free >= 3 * short_size);
+        // The gain must reach the threshold of `GAIN_PART` even after two short files are deducted.
         let min_gain = free_space.max(full_size) / GAIN_PART + 2 * short_size;
         if !fits || gain < min_gain {
             return false;

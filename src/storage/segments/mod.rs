@@ -1,6 +1,7 @@
 //! [`SegmentLog`] is the write-ahead log that implements [`Storage`] on real and simulated disks.
 //! Term, vote, entries and snapshots are records of this one log, so that one fsync covers them
-//! all. The chunks of the snapshots are stored beside it.
+//! all. The chunks of the snapshots are stored beside it, in files called *packs*. A *list* is a
+//! chunk that holds the IDs of other chunks.
 //!
 //! A segment is a file of a fixed size that is written from front to back, never twice in the same
 //! place, except to correct a corrupted byte. The submodules divide the work:
@@ -31,12 +32,16 @@
 //! acknowledges nothing. The server stops if more than [`Options::backlog_bytes`] of the log or of
 //! chunks are waiting, or if an fsync fails. A failed fsync is never retried.
 //!
-//! **Space.** The log's *base* is the last entry that was compacted. Memory holds the latest
-//! entries, the locations of the other entries after the base (`extents.rs`), and the ID and
-//! location of each chunk. On the disk, the log takes up the entries after the base, and a few more
-//! segments. The chunks are in packs and in segments that the log no longer needs. They take up at
-//! most twice their size, plus a pack or two, plus the chunks of a snapshot that is being made. A
-//! disk may also keep a *reserve*: space that is set aside for freeing space on a full disk.
+//! **Space.** The log's *base* is the last entry that was compacted.
+//!
+//! - Memory holds the latest entries, the locations of the other entries after the base
+//!   (`extents.rs`), and the ID and location of each chunk.
+//! - On the disk, the log takes the size of the entries after the base, plus a few segments.
+//! - Chunks are in packs, and also in old segments: a chunk that is a slice of an entry's payload
+//!   stays where it is, and its segment is kept after compaction. These files take at most twice
+//!   the size of their chunks, plus a pack or two, plus the chunks of a snapshot that is being
+//!   made.
+//! - A disk may also keep a *reserve*: space that is set aside for freeing space on a full disk.
 
 mod batches;
 mod compaction;
@@ -167,8 +172,9 @@ pub(crate) struct SegmentLog<D> {
     /// Every record up to this one is durable.
     synced: u64,
     durable: Durable,
-    /// The last record that a later durable record states to be synced, so that recovery would
-    /// detect its corruption. While this is less than `written`, a sync mark has to follow.
+    /// Every record up to this one is protected: a later durable record states that it was synced,
+    /// so recovery would detect its corruption. While this is less than `written`, a sync mark has
+    /// to follow.
     protected: u64,
     /// The changes to segments that are waiting for the next batch.
     queue: Vec<Change>,
@@ -338,15 +344,19 @@ impl<D: Disk> SegmentLog<D> {
         mut found: RecoveredLog,
         packs: Packs,
     ) -> Self {
-        // Evict the entries that the snapshot covers before `pack` copies the rest. They will not
-        // be applied again, so their copies would soon be freed and leave the heap fragmented. It
-        // costs less to let `load` read them from the disk once more.
+        // `MemoryLog::pack`, which is unrelated to pack files, copies the recovered entries out of
+        // the buffers that they were read into, so that those buffers can be freed. First evict the
+        // entries that the snapshot covers. They will not be applied again, so their copies would
+        // soon be freed and leave the heap fragmented. It costs less to let `load` read them from
+        // the disk once more.
         let covered = found.snapshot.meta.last_included.index;
         found.log.evict_entries(covered, options.cached_bytes);
         found.log.pack();
 
-        // Keep the obsolete segments that still hold chunks. If a list is lost, any segment before
-        // the beginning of the log may hold some, so their removal waits for the next snapshot.
+        // Remove the segments that the log no longer needs, except those that still hold chunks. If
+        // a list of the snapshot is lost, the locations of its chunks are unknown. Every segment
+        // before the beginning of the log is then *doubtful*: it may hold such chunks, so its
+        // removal waits for the next snapshot.
         let obsolete = found.obsolete.into_iter();
         let kept: BTreeSet<_> = packs.kept_segments().collect();
         let obsolete_files = obsolete.filter(|segment| !kept.contains(segment)).map(FileId::Log);
@@ -355,10 +365,11 @@ impl<D: Disk> SegmentLog<D> {
         let (doubtful_files, obsolete_files): (Vec<_>, Vec<_>) =
             obsolete_files.partition(|file| lacks_list && *file < first_needed);
 
-        // The disk does not record in which term the last entries were appended. It was the term of
-        // the last entry or a later one, and the earliest possibility is the safe one. Suppose that
-        // we took the later term of the vote, and the leader of that term then replaced these
-        // entries. The server would regard the replacements as durable before they are.
+        // `durable` reports the last durable index together with the server's term at the last
+        // append. The disk does not record that term, so use its lowest possible value, which is
+        // the term of the last entry. The term of the vote would be unsafe. Suppose that the log
+        // ends with entry 10 of term 3, and the vote is for term 5. Reporting "durable up to 10 in
+        // term 5" would make a new entry 10 from the leader of term 5 look durable before it is.
         let Position { term: last_append_term, index: last } = found.log.last;
         let sequence = found.end.next - 1;
         let number = found.last_segment;
@@ -620,7 +631,10 @@ impl<D: Disk> Storage for SegmentLog<D> {
 
     fn put_chunk(&mut self, id: ChunkId, bytes: Bytes) -> ChunkWrite {
         let is_corrupted = self.has_chunk(&id) && self.chunk(&id).is_none();
+        // If the bytes are a slice of a payload in the log, they need not be written again.
         let location = self.payloads.find(&bytes);
+        // The *generation* is the number of snapshots saved so far. `packs` keeps the chunk until a
+        // later snapshot is durable, even if nothing else references it.
         let write = self.packs.put(id, bytes.clone(), self.snapshots.generation(), location);
         if is_corrupted {
             // Repair the stored copy now, because the state machine is about to drop these bytes.
@@ -664,7 +678,10 @@ impl<D: Disk> Storage for SegmentLog<D> {
     fn save_snapshot(&mut self, snapshot: Snapshot, keep_log: bool) -> WriteId {
         let last_included = snapshot.meta.last_included;
         let keep_log = self.log.survives_snapshot(last_included, keep_log);
+        // `prepare` changes the snapshot only if a known bug is switched on for testing.
         let snapshot = self.snapshots.prepare(snapshot);
+        // Some chunks are slices of entries in segments. The snapshot's record states where they
+        // are.
         let in_log = self.packs.in_log(&snapshot);
         let saved = SnapshotRecord { vote: self.vote, keep_log, snapshot, in_log };
         let bytes = saved.encode();
@@ -677,6 +694,8 @@ impl<D: Disk> Storage for SegmentLog<D> {
         self.segments.snapshot = self.segment.number;
         self.purpose.makes_room = true;
 
+        // A leader's snapshot replaces the whole log. Its transfer is over, so the incoming chunks
+        // need no references of their own any more.
         if !keep_log {
             self.log = MemoryLog::starting_after(last_included);
             self.payloads = PayloadIndex::default();
@@ -704,12 +723,14 @@ impl<D: Disk> Storage for SegmentLog<D> {
 
     fn discard_chunks(&mut self, except: BTreeSet<ChunkId>) {
         self.set_incoming(except);
+        // Release every reference that `put_chunk` has taken, whatever its generation.
         self.packs.release_older(u64::MAX);
         self.release_some();
     }
 
     fn pin_chunks(&mut self, chunks: BTreeSet<ChunkId>) {
         self.packs.retain(chunks.iter().copied());
+        // `pin` returns the chunks that were pinned before.
         self.packs.release(self.snapshots.pin(chunks));
     }
 

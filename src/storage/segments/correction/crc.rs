@@ -2,9 +2,13 @@
 //!
 //! Here, the *difference* is the XOR of the stored and the computed checksum, and the *error* is
 //! the set of bits that have flipped. A CRC is linear, so the difference does not depend on the
-//! data. It depends only on the error, and on how many bytes follow the error. Starting from the
-//! difference and undoing the CRC's steps for that many bytes, and for the wrong byte itself,
-//! yields the error.
+//! data. It depends only on the error, and on how many bytes follow the error.
+//!
+//! A CRC takes one step for each byte, and a step can be undone. Suppose that the bits `0x04` have
+//! flipped in the third byte from the end. The difference is then the value `0x04` after three
+//! steps, and undoing three steps yields `0x04` again. So the search undoes one step at a time.
+//! Whenever the result fits into one byte, it is a possible error, and the number of undone steps
+//! gives its position.
 
 /// The polynomial of CRC-32 (IEEE), with its bits in reverse order.
 const POLYNOMIAL: u32 = 0xedb8_8320;

@@ -53,6 +53,7 @@ impl<D: DiskFiles> CorrectedDisk<D> {
                 if let Step::Hole(hole) = step {
                     correct_hole(&log, hole, &mut found);
                 }
+                // Accept every step, so that the walk continues.
                 true
             });
 
@@ -102,7 +103,8 @@ impl<D: DiskFiles> CorrectedDisk<D> {
                 // The record had one wrong byte.
                 at += size;
             } else if let Some(next) = Record::search(bytes, at, crc_seed, 1).next() {
-                // The record cannot be corrected, so continue after the next intact one.
+                // The record cannot be corrected, so continue after the next intact one. The 1 is
+                // the lowest sequence number to accept, and every record of a pack has that number.
                 at = next.end;
             } else {
                 return;
@@ -155,6 +157,7 @@ fn correct_hole(log: &CorruptedLog, hole: Hole, found: &mut Corrections) {
     let Some((file, bytes, crc_seed)) = segment else { return };
 
     let mut at = hole.at as usize;
+    // `first` and `last` are sequence numbers, so this runs once for each record of the hole.
     for _ in hole.first..=hole.last {
         let Some(size) = correct_at(file, bytes, at, crc_seed, found) else { return };
         at += size;

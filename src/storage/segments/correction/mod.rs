@@ -25,8 +25,9 @@ pub(super) use crc::initial_difference;
 pub(crate) use disk::CorrectedDisk;
 
 /// The size of the largest record in which a flipped bit is corrected without confirmation. Such a
-/// record has 2^16 bits, and there are 2^32 checksums. So a random error is mistaken for a flipped
-/// bit at most once in 65,536 times. An error of two bits is never mistaken for one.
+/// record has 2^16 bits, so a single flipped bit can explain at most 2^16 of the 2^32 possible
+/// checksums. A random error is therefore mistaken for a flipped bit at most once in 65,536 times.
+/// An error of two bits is never mistaken for one.
 const MAX_UNCONFIRMED_BYTES: usize = 8 << 10;
 
 /// A record in which one byte was corrected.
@@ -51,6 +52,8 @@ struct Suspect {
 /// makes the record valid, and that correction can be trusted.
 pub(super) fn correct(stored: &[u8], crc_seed: CrcSeed) -> Option<Correction> {
     let length = record::stated_length(stored)?;
+    // If the length field is wrong, the record may seem to extend beyond `stored`. The slice is
+    // then empty, and only the suspects from `wrong_lengths` are tried.
     let with_stated_length = stored.get(..record::size(length as usize)).unwrap_or_default();
     let mut suspects = suspects_by_crc(with_stated_length, crc_seed).chain(wrong_lengths(length));
 
@@ -69,6 +72,7 @@ pub(super) fn correct(stored: &[u8], crc_seed: CrcSeed) -> Option<Correction> {
 /// stated length is right.
 fn suspects_by_crc(record: &[u8], crc_seed: CrcSeed) -> impl Iterator<Item = Suspect> {
     let record_size = record.len();
+    // The XOR of the stored and the computed CRC. A difference of 0 yields no suspects.
     let difference = record::checksum_difference(record, crc_seed).unwrap_or(0);
 
     // The stored CRC itself may be wrong, if the difference is confined to one of its bytes.
@@ -101,6 +105,7 @@ impl Correction {
         if self.record.kind != RecordKind::Chunk {
             return None;
         }
+        // The payload is the chunk's ID, of `CHUNK_NAME` bytes, followed by the chunk.
         let chunk = payload.get(CHUNK_NAME..)?;
         Some(self.bytes.slice_ref(chunk))
     }
@@ -120,6 +125,7 @@ impl Correction {
                 _ => false,
             },
             RecordKind::List => {
+                // `decode_list` also checks the list against its ID.
                 id.is_some_and(|id| decode_list(&id, record.payload(bytes)).is_some())
             }
             RecordKind::Entries => {

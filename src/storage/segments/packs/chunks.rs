@@ -49,6 +49,7 @@ impl Chunks {
     pub(super) fn next(&self, cursor: &mut u64) -> Option<ChunkId> {
         let mut shard_number = *cursor as u8;
         let mut unvisited = *cursor >> u8::BITS;
+        // The range is inclusive, so that the search can wrap around to the shard where it began.
         for _ in 0..=self.shards.len() {
             let shard = self.shards.get(usize::from(shard_number))?;
             unvisited = unvisited.min(shard.len() as u64);

@@ -1,9 +1,12 @@
 //! Garbage collection counts the references to chunks, drops those that have none, and frees their
 //! space.
 //!
-//! A chunk is referenced by each retained snapshot, each stored list, and each set of incoming or
-//! pinned chunks that names it. *Incoming* chunks belong to a snapshot that is being received, and
-//! *pinned* chunks are still being read.
+//! Each of the following has a reference to every chunk that it names:
+//!
+//! - A snapshot that the storage retains.
+//! - A stored *list*, which is a chunk that holds the IDs of other chunks.
+//! - The set of *incoming* chunks, which belong to a snapshot that is being received.
+//! - The set of *pinned* chunks, which are still being read.
 //!
 //! A chunk is stored with `put` before the snapshot that names it is saved. So each `put` also
 //! *holds* a reference until a later snapshot is durable. The *generation* of a `put` is the number
@@ -12,17 +15,18 @@
 //! References are added at once. But a *released* reference is only queued, and the queue is worked
 //! off in small steps, because deleting one file may release millions.
 //!
-//! The bytes of a file are *live* if they belong to a referenced chunk, and *dead* otherwise. The
-//! *open* pack is the one that is being written, and all others are *closed*. The *worst* pack is
-//! the one with the most dead bytes.
+//! Chunks are stored in pack files, and in old segments of the log, which are treated like packs
+//! here. The bytes of such a file are *live* if they belong to a referenced chunk, and *dead*
+//! otherwise. The *open* pack is the one that is being written, and all others are *closed*. The
+//! *worst* pack is the one with the most dead bytes.
 //!
 //! A pack is removed when none of its chunks is needed. When the closed packs together contain more
 //! dead than live bytes, the live chunks of the worst one are rewritten elsewhere, a batch at a
 //! time. When the copies are durable, the old pack is removed, and the rule is applied again.
 //!
 //! On a disk with little space, a file is rewritten as soon as more than a quarter of it is dead,
-//! if its chunks fit. The files then take at most 4/3 of what is live, besides the unused ends of
-//! packs.
+//! if the disk has space for the copies of its live chunks. So at least three quarters of each file
+//! stay live: 3 GiB of chunks take at most 4 GiB, besides the unused ends of packs.
 
 use std::collections::BTreeSet;
 
@@ -60,6 +64,7 @@ impl Packs {
     /// quarter of the file is dead, and its live chunks fit on the disk.
     fn is_rewritten_early(&self, dead: u64, live: u64) -> bool {
         let Some(available) = self.little_space else { return false };
+        // Exactly a quarter is dead if there are three live bytes for each dead one.
         let is_over_a_quarter_dead = 3 * dead > live;
         is_over_a_quarter_dead && live <= available
     }
@@ -127,6 +132,7 @@ impl Packs {
             }
             self.stop_writing(&id);
         }
+        // Remove the cancelled writes from the queue, so that `durable` can advance past them.
         self.queue.retain(|(id, _)| self.waiting.contains_key(id));
         self.update_durable();
     }
@@ -136,7 +142,7 @@ impl Packs {
     ///
     /// `rewrite_budget` is `Some` if the disk needs space now, and says how many bytes may be
     /// rewritten. Any single file with more dead than live bytes is then rewritten, if its live
-    /// chunks fit.
+    /// chunks fit into that budget plus the rest of the open pack.
     pub(in crate::segments) fn collect_garbage(
         &mut self,
         disk: &impl DiskFiles,

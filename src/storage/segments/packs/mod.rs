@@ -1,17 +1,19 @@
 //! The chunks of snapshots are stored in *packs*: files of records like those of the log, with one
 //! chunk in each record. [`Packs`] writes and reads them.
 //!
-//! A pack is written from front to back. Chunks are added to the batches of the log, at most
-//! [`BATCH_BYTES`] to each, so that the log never waits for more than that.
+//! A pack is written from front to back. The log hands its writes to the disk in *batches*, with
+//! one fsync each, and chunks travel in the same batches. A batch takes at most [`BATCH_BYTES`] of
+//! chunks, so that they delay the log's records only briefly.
 //!
 //! Unlike the log, a pack does not record how far it was fsynced. A snapshot is saved only after
 //! its chunks are durable, so a referenced chunk that cannot be found is lost. Any other unreadable
 //! record counts as a write that was torn by a crash.
 //!
-//! **Chunks in the log are not written again.** The content of files arrives in the log, and a
-//! chunk that is a slice of a payload stays where it is: the record of each snapshot, and that of
-//! each [list](crate::lists), states where its chunks in the log are. A segment that the log no
-//! longer needs is kept like a pack while it contains such chunks.
+//! **Chunks in the log are not written again.** The content of users' files arrives in the payloads
+//! of log entries, so many chunks are slices of a payload that is already in a segment. Such a
+//! chunk stays there. Its location is stored in the record that names the chunk: that of a
+//! snapshot, or of a [list](crate::lists), which is a chunk that holds the IDs of other chunks. A
+//! segment that the log no longer needs is kept like a pack while it contains such chunks.
 //!
 //! A chunk that is stored with `put` is first *waiting* in memory, then *in flight* in a batch, and
 //! finally has a [`Place`] on the disk. New records go to the *open* pack. Chunks are
@@ -69,7 +71,8 @@ pub(super) struct Packs {
     /// The bytes of the chunks whose write to a pack is queued or in flight. These are new chunks,
     /// and chunks that are being moved to another pack.
     waiting: BTreeMap<ChunkId, Bytes>,
-    /// The order in which the waiting chunks are written.
+    /// The waiting chunks that are not in flight yet, in the order in which they will be written.
+    /// Each has the number of its chunk write.
     queue: VecDeque<(ChunkId, ChunkWrite)>,
     waiting_bytes: u64,
     /// The chunks that are part of a log record that is not durable yet. Each has its bytes, and
@@ -107,7 +110,8 @@ struct Place {
     pack: FileId,
     /// The offset of the chunk's first byte.
     at: u64,
-    /// The length of the chunk. For a list, this includes the locations that follow its IDs.
+    /// The length of the chunk. The record of a list has its IDs and then the locations of its
+    /// chunks in the log, and this length includes both.
     length: usize,
 }
 
@@ -204,7 +208,7 @@ impl Packs {
         self.waiting_bytes
     }
 
-    /// Returns whether there are chunks to be written.
+    /// Returns whether any chunks are queued for a later batch. Chunks in flight do not count.
     pub(super) fn is_waiting(&self) -> bool {
         !self.queue.is_empty()
     }
@@ -330,9 +334,10 @@ impl Packs {
         generation: u64,
         location: Option<LogLocation>,
     ) -> ChunkWrite {
-        // Use the bytes in the log only if the chunk is not known yet. If it is already referenced,
-        // a list that names it may be on the disk. That list's record lacks this location, so the
-        // next start would find the chunk only in a pack.
+        // Use the bytes in the log only if the chunk is neither stored nor referenced yet. The next
+        // start finds a chunk in the log only through the location in the record that names it. If
+        // the chunk is already referenced, a list that names it may be on the disk without that
+        // location. Such a chunk has to go to a pack, where the next start can find it by scanning.
         if let Some(LogLocation { segment, at, sequence }) = location
             && self.chunks.get(&id).is_none()
             && !is_list(&id)
@@ -345,8 +350,10 @@ impl Packs {
             self.unsynced.insert(id, (bytes, sequence));
             self.add_place(id, Place { pack, at, length });
         } else if !self.has(&id) {
+            // The chunk is not stored, so write it to a pack.
             return self.replace(id, bytes, generation);
         }
+        // Nothing has to be written. Only keep the chunk until a snapshot can name it.
         self.hold(id, generation);
         self.put
     }
@@ -535,9 +542,10 @@ impl Packs {
             return (file, used);
         }
 
-        // Do not call `close_open_pack` here, which would count the unused end of the previous pack
-        // as dead. If two chunks do not fit into one pack, each of their packs could then look
-        // mostly dead, and garbage collection would rewrite the two in turn, without end.
+        // Start a new pack. Do not call `close_open_pack` for the previous one, because that would
+        // count its unused end as dead. Garbage collection rewrites packs that are mostly dead.
+        // With two chunks that do not fit into one pack together, it could then move them to new
+        // packs in turn, without end.
         //
         // On a disk with little space, the new pack is only as large as the waiting chunks.
         let mut bytes = self.pack_bytes;
@@ -588,6 +596,8 @@ impl Packs {
         if self.in_flight.iter().all(|(id, _)| id.is_some()) {
             return false;
         }
+        // `in_flight` does not keep the numbers of its writes. Use the lowest number that is not
+        // durable, so that `durable` cannot advance until these chunks are written.
         let write = ChunkWrite(self.durable.0 + 1);
         for (id, _) in std::mem::take(&mut self.in_flight).into_iter().rev() {
             if let Some(id) = id {
