@@ -29,14 +29,14 @@ impl RootKey {
         let mut hasher = blake3::Hasher::new_keyed(&self.0);
         hasher.update(access_key_id.as_bytes()).finalize_xof().fill(&mut bytes);
 
-        // The modulo makes eight characters slightly likelier than the others. The secret still has
-        // more than 220 bits of entropy.
+        // The 256 values of a byte do not divide evenly among 62 characters, so the first eight are
+        // slightly likelier than the others. The secret still has more than 220 bits of entropy.
         bytes.iter().map(|&byte| char::from(ALPHABET[usize::from(byte) % ALPHABET.len()])).collect()
     }
 }
 
 /// An access key whose secret an operator has chosen. It is in the settings of a server, and not in
-/// the store, so the server itself checks its rights.
+/// the replicated file store, so the server itself checks the key's permissions.
 #[derive(Clone)]
 pub struct ChosenKey {
     /// The ID and the permissions of the access key.

@@ -4,6 +4,9 @@
 //! Verifying a signature takes the secret of the access key. For a key in the store, that secret is
 //! derived from the key's ID and the *root key*, which every server has. A *chosen* key is instead
 //! defined in the server's settings, together with its secret.
+//!
+//! An unsigned request runs under the placeholder key `AccessKey::ANONYMOUS`, which may only read
+//! public content. Anybody can send such requests, so they count against an *anonymous rate limit*.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -87,7 +90,10 @@ impl Service {
         let mut request_id = hex(&self.request_id.get().to_be_bytes());
         request_id.make_ascii_uppercase();
 
-        // Parse the URL and the headers, and carry out the request.
+        // Parse the head (the method, the URL and the headers), and carry out the request.
+        // `respond` sets `signer` to the ID of the access key under which the request runs. That
+        // happens only once the signature is verified, or an unsigned request has passed the
+        // anonymous rate limit.
         let mut operation = Operation::Unknown;
         let mut signer = None;
         let (head, result) = match Head::parse(parts, &self.domains) {
@@ -99,8 +105,8 @@ impl Service {
             Err(error) => (None, Err(error)),
         };
 
-        // Looking up CORS rules at the leader is allowed only for a request that was authenticated,
-        // or counted against the anonymous rate limit.
+        // The CORS headers below depend on the bucket's rules. Only a request with a `signer` may
+        // read them from the leader. Otherwise anybody could put unlimited load on the leader.
         let may_ask_leader = signer.is_some();
 
         // An error becomes a response for the client, and possibly a refusal for the caller to log.
@@ -113,7 +119,8 @@ impl Service {
             ),
         };
 
-        // Add the request ID and the CORS headers.
+        // Add the request ID and the CORS headers. `cors::vary` sets `Vary: Origin`, and
+        // `cors::share` lets the requesting page read the response if a rule allows that.
         const REQUEST_ID: HeaderName = HeaderName::from_static("x-amz-request-id");
         response
             .headers_mut()
@@ -133,6 +140,7 @@ impl Service {
         }
 
         response::restrict_browsers(&mut response);
+        // A response to `HEAD` announces the length of its body, but omits the body itself.
         if is_head_method && let Body::Full(bytes) = response.body() {
             *response.body_mut() = Body::Omitted(bytes.len() as u64);
         }
@@ -160,6 +168,8 @@ impl Service {
 
         let (access_key, chain) = self.authenticate(head, now.as_secs()).await?;
         let access_key = signer.insert(access_key);
+        // `admit` refuses a request that asks for something that the operation would ignore. `Wire`
+        // decodes the body when the operation reads it.
         operation.admit(head)?;
         let wire = Wire::new(head, chain, body)?;
 
@@ -207,6 +217,7 @@ impl Service {
     ) -> S3Result<Response> {
         let (form, mut file) = Form::read(head, body).await?;
         let secret_of = async |id: &str| Ok(self.secret(self.root_of(id).await?, id));
+        // `verified` is an error if the form's signature does not match.
         let (access_key, verified) = form.verify(secret_of).await?;
         if let Err(error) = verified {
             // A request with a wrong signature counts against the anonymous rate limit.
@@ -256,7 +267,8 @@ impl Service {
         read.map_err(|error| if is_denial(&error) { unsigned() } else { error })
     }
 
-    /// Counts an unauthenticated request, and fails if it exceeds the rate limit.
+    /// Counts an unauthenticated request, and fails if it exceeds the rate limit. CORS preflights
+    /// have a separate limit.
     fn admit_anonymous(&self, is_preflight: bool) -> S3Result {
         if self.host.admit_anonymous(is_preflight) {
             Ok(())
@@ -308,11 +320,13 @@ impl Service {
 
     /// Returns the root key from which the secret of an access key is derived.
     ///
-    /// After a rotation, this looks up which root key the access key was created with. Accepting a
-    /// signature from either root key would be unsafe: whoever knows the previous root key could
-    /// then sign for new access keys.
+    /// After a rotation, this looks up which root key the access key was created with: an access
+    /// key is stored with `check`, the fingerprint of that root key. Accepting a signature from
+    /// either root key would be unsafe: whoever knows the previous root key could then sign for new
+    /// access keys.
     async fn root_of(&self, access_key: &str) -> S3Result<&RootKey> {
         let Some(previous) = &self.previous_root else { return Ok(&self.root) };
+        // The secret of a chosen key is not derived, so it does not matter which root is returned.
         if self.chosen.contains_key(access_key) {
             return Ok(&self.root);
         }

@@ -1,5 +1,13 @@
 //! Builds and signs requests as a client does, for presigned URLs, the tests and the simulation. It
 //! follows Amazon's description, and shares no logic with the code that verifies signatures.
+//!
+//! Amazon's Signature Version 4 takes three steps:
+//!
+//! 1. Write the *canonical request*: the method, the path, the query, the headers and the hash of
+//!    the body, in a normalized form.
+//! 2. Write the *string to sign*: the algorithm, the time, the *scope* (the day, the region and the
+//!    service), and the hash of the canonical request.
+//! 3. Sign that string with a key that is derived from the secret and the scope.
 
 use std::collections::BTreeMap;
 
@@ -188,7 +196,9 @@ impl Request {
         let mode = format!("STREAMING-AWS4-HMAC-SHA256-PAYLOAD{suffix}");
         let (request, mut previous) = self.announce(&mode, trailer).with_signature();
 
-        // Each signature covers the previous one. An empty chunk ends the body.
+        // Each signature covers the previous one, starting with the signature of the request.
+        // Amazon's format then has the hash of an empty string, and the hash of the chunk. An empty
+        // chunk ends the body.
         let mut framed = Vec::new();
         for chunk in request.body.chunks(size).chain([&b""[..]]) {
             let hashes = format!("{previous}\n{}\n{}", sha256(b""), sha256(chunk));
@@ -312,6 +322,7 @@ impl Request {
         headers.retain(|name, _| name.starts_with("x-amz-"));
         let lines: Vec<_> =
             headers.iter().map(|(name, value)| format!("{name}:{value}\n")).collect();
+        // The two empty lines stand for `Content-MD5` and `Content-Type`, which must be absent.
         let text = format!("{}\n\n\n{date}\n{}{}", self.method, lines.concat(), self.target);
         let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, self.key.1.as_bytes());
         BASE64.encode(hmac::sign(&key, text.as_bytes()))

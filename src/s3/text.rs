@@ -55,7 +55,8 @@ pub(crate) fn url_decode(text: &str) -> S3Result<Cow<'_, str>> {
     decoded.map_err(|_| s3_error!(InvalidURI, "a name or parameter is not URL-encoded UTF-8"))
 }
 
-/// Decodes a query or the source of a copy, where a `+` stands for a space.
+/// Like `url_decode`, but reads a `+` as a space. This is the encoding of a URL's query, and of the
+/// headers with an object's tags or the source of a copy.
 pub(crate) fn form_decode(text: &str) -> S3Result<String> {
     url_decode(&text.replace('+', " ")).map(String::from)
 }
@@ -72,6 +73,7 @@ pub(crate) fn parse_date(text: &str) -> Option<u64> {
 /// Returns an empty string if `text` has none of these formats.
 fn as_mail_date(text: &str) -> String {
     let mut words: Vec<_> = text.split([' ', ',']).filter(|word| !word.is_empty()).collect();
+    // Drop the weekday, so that the patterns below begin with the date.
     if words.first().is_some_and(|weekday| weekday.starts_with(char::is_alphabetic)) {
         words.remove(0);
     }

@@ -1,9 +1,14 @@
 //! Implements tab completion for the console. The candidates come from the table of keywords, and
 //! from the servers, files and variables that exist.
 //!
-//! The table describes each argument of a keyword as alternatives separated by `/`, such as
-//! `FILE-COMMAND/at`. An alternative in capitals is a placeholder that `Completion::add` expands,
-//! `_` has no candidates, and anything else is a literal word.
+//! The table describes the arguments of a keyword in one string, separated by spaces. Each argument
+//! is a list of alternatives separated by `/`, and there are three kinds of alternative:
+//!
+//! - A word in capitals is a placeholder, which `Completion::add` expands.
+//! - `_` stands for an argument that cannot be completed.
+//! - Anything else is a literal word.
+//!
+//! For example, `FILE-COMMAND/at` offers every command on files, and the word `at`.
 
 use jangada_engine::internal::MESSAGE_KINDS;
 use jangada_invariants::Property;
@@ -108,6 +113,7 @@ fn arguments_after(words: &[&str]) -> &'static str {
         ["&"] | ["expect", "unknown"] => "FILE-COMMAND/at",
         ["expect", "reply" | "answer", _, .., "to"] => "propose/query/at",
         ["expect", "refused", "because", _] => "FILE-COMMAND/ORDER/at",
+        // `expect not` takes the same conditions as `expect`, except for a second `not`.
         ["expect", "not", condition @ ..] if condition.first() != Some(&"not") => {
             arguments_after(&[&["expect"], condition].concat())
         }
@@ -124,6 +130,7 @@ fn arguments_after(words: &[&str]) -> &'static str {
         ["why", question @ ..] => why::arguments_after(question),
         ["duplicate"] => "message/next/every",
         ["drop" | "hold" | "release" | "deliver" | "duplicate", "message", ..] => "",
+        // With `next` or `every`, `duplicate` takes the same arguments as `drop`.
         ["duplicate", "next" | "every", ..] => arguments_of(keywords::all(), "drop", &words[1..]),
 
         // `expect` has its own table, in which some keywords have two words, such as `no leader`.
@@ -162,6 +169,7 @@ impl Completion {
                 let is_command = |word: &&Keyword| matches!(word.grammar, Grammar::File(_));
                 self.add_words(keywords::all().filter(is_command), partial);
             }
+            // An order acts on the cluster itself, such as `crash 2`.
             "ORDER" => {
                 let is_order = |word: &&Keyword| matches!(word.grammar, Grammar::Order(_));
                 self.add_words(keywords::all().filter(is_order), partial);
@@ -178,6 +186,8 @@ impl Completion {
                 self.add_matching(glossary::names().filter(is_not_keyword), partial);
             }
             "KIND" => self.add_matching(MESSAGE_KINDS, partial),
+            // The known bugs that can be switched on. Those that need a whole server process are
+            // left out, because the console's cluster is a simulation without such processes.
             "BUG" => {
                 let bugs = Bug::ALL.iter().filter(|bug| !bug.needs_whole_server());
                 let names = bugs.map(|bug| bug.name());

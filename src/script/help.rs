@@ -29,6 +29,7 @@ pub fn help() -> String {
     text.push_str(
         "Type `help crash` for one command, `help all` for all, `help words` for terms.\n",
     );
+    // In `jangada exercise`, the servers run a student's Raft, which supports only some commands.
     if has_student_servers() {
         text.push_str(&format!("Not all apply here, because {}.\n", OrderError::NotInExercise));
     }
@@ -84,6 +85,7 @@ pub fn help_for(topic: &str) -> Result<String, String> {
     }
     if topic.eq_ignore_ascii_case("bugs") {
         let describe = |bug: &Bug| {
+            // Some of the known bugs show only in the simulation of whole server processes.
             if bug.needs_whole_server() {
                 format!("{bug}\n  {}\n  {ONLY_IN_WHOLE_SERVER}\n", bug.info().what)
             } else {
@@ -104,8 +106,13 @@ pub fn help_for(topic: &str) -> Result<String, String> {
         find(text).or_else(|| find(text.split_once(' ')?.0))
     };
 
-    // Look the topic up as `expect ...` or as another command, and also in the glossary. If it is
-    // in neither place, try it as an expectation without the word `expect`.
+    // A topic may be both a keyword and a term of the glossary, as `log` is, so look for both. The
+    // keyword is the first of these that exists:
+    //
+    // 1. The expectation after `expect`, as in `help expect no leader`.
+    // 2. The command that the first word names, as in `help crash 2`.
+    // 3. An expectation without the word `expect`, as in `help caught-up`. This applies only if the
+    //    glossary lacks the topic, so `help leader` explains Raft's term and not `expect leader`.
     let (command, rest) = topic.split_once(' ').unwrap_or((topic, ""));
     let expectation =
         if command.eq_ignore_ascii_case("expect") { find_expectation(rest) } else { None };

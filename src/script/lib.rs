@@ -33,8 +33,9 @@
 //!
 //! # Files
 //!
-//! A file is read by `jangada-text`; Latin-1 is accepted in comments only. Control characters other
-//! than the tab are rejected. A line has at most 64 KiB, a scenario at most 4 MiB.
+//! A scenario is a file of statements, which `jangada-text` reads as UTF-8 or UTF-16. Latin-1 is
+//! accepted in comments only. Control characters other than the tab are rejected. A line has at
+//! most 64 KiB, a scenario at most 4 MiB.
 //!
 //! Variables get their values when a scenario runs, so each line is parsed twice: once beforehand,
 //! with placeholders for the values, to find every mistake before anything runs; and once when it

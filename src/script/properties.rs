@@ -204,6 +204,7 @@ fn argument(word: &str) -> BoxedStrategy<String> {
 
 /// Generates names and paths: arbitrary characters, and some names that look like keywords.
 fn name() -> impl Strategy<Value = String> {
+    // A string is a regular expression to generate from. `\PC` is any printable character.
     prop_oneof![
         "\\PC{1,12}",
         "[a-zA-Z0-9@#$&'\"\\\\ \t{}=|<>-]{1,8}",

@@ -84,7 +84,8 @@ impl Scenario {
     /// The seed, unless a scenario sets it.
     pub const SEED: u64 = 1;
 
-    /// Returns the options of the sandbox for this scenario.
+    /// Returns the options of the sandbox for this scenario. A *sandbox* is a whole cluster in one
+    /// process, with a simulated network and simulated disks.
     pub fn sandbox(&self) -> SandboxOptions {
         let mut options = SandboxOptions {
             servers: self.servers.unwrap_or(Self::SERVERS),
@@ -101,9 +102,10 @@ impl Scenario {
             options.raft.leases = false;
         }
 
-        // If the first step, not counting `machine`, is `level N`, start the file store at that
-        // feature level. This is a step and not a setting, because a new field in the public
-        // `Scenario` would break the programs that construct it.
+        // A scenario may begin with `level N`, to start the file store at that feature level. That
+        // line acts like a setting, but is stored as a step, because a new field in the public
+        // `Scenario` would break the programs that construct it. It must be the first step, apart
+        // from a `machine NAME` line, which names the scenario's state machine.
         let mut statements = self.steps.iter().map(|step| step.statement(&Variables::new()));
         let first = statements.find(|statement| !matches!(statement, Ok(Statement::Machine(_))));
         if let Some(Ok(Statement::Level(level))) = first {
@@ -224,8 +226,7 @@ pub impl Scenario {
 }
 
 impl Display for Scenario {
-    /// Writes the scenario as a file, without the blank lines and comment lines it may have been
-    /// read from.
+    /// Writes the scenario as a file. Blank lines and comment lines of the original are left out.
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         for setting in self.settings() {
             writeln!(f, "{setting}")?;
@@ -271,7 +272,8 @@ fn bind_placeholder(variables: &mut Variables, statement: &Statement, line_numbe
         let value = match binding {
             Binding::Load(_) => Value::File(Uuid::nil()),
             // Use a different server for each line. If two variables had the same placeholder,
-            // `partition $a | $b` would be rejected for naming a server twice.
+            // `partition $a | $b` would be rejected for naming a server twice. The IDs count down
+            // from `u64::MAX`, so that they also differ from a real ID, as in `partition $a | 2`.
             Binding::Leader | Binding::Follower => {
                 Value::Server(ServerId(u64::MAX - line_number as u64))
             }

@@ -1,12 +1,15 @@
 //! The S3 operations that read, set and delete the settings of a bucket. A request names its
 //! setting with a *subresource*, which is a query parameter such as `?cors`. There are three cases:
 //!
-//! - A setting that jangada supports is changed with a command to the file store.
+//! - A setting that jangada supports (`Unset::Supported`) is changed with a command to the file
+//!   store.
 //! - Tools also ask for unsupported settings. These always read as Amazon's default, and can at
-//!   most be set to that default.
-//! - Suspended versioning, and a public access block that blocks nothing, have no effect either.
-//!   But some tools set them, and then wait until they can read them back. So they are stored as
-//!   *notes*. A note is a metadata entry of the bucket's *record*, the empty file `BUCKET/`.
+//!   most be set to that default. The other variants of `Unset` describe the default: a 404
+//!   (`Missing`), an empty `List`, or a fixed `Document`.
+//! - Two unsupported settings also accept a value that has no effect: versioning may be suspended,
+//!   and the public access block may be set to block nothing. Some tools set these values, and then
+//!   wait until they can read them back. So the values are stored as *notes*. A note is a metadata
+//!   entry of the bucket's *record*, the empty file `BUCKET/`.
 
 use http02::StatusCode;
 use jangada_engine::ClientError;
@@ -80,6 +83,7 @@ impl Call<'_> {
             }
             _ if *subresource == BLOCK => {
                 check_document(body, subresource, BLOCK_ROOT, NO_BLOCK)?;
+                // Only the presence of this note matters, not its value.
                 self.set_note(BLOCK_NOTE, Some("none")).await?;
             }
             _ => return Err(cannot_change(subresource)),
@@ -113,7 +117,8 @@ impl Call<'_> {
         Ok(self.reader(access).bucket_details(&self.head.bucket).await.or_s3()?.settings)
     }
 
-    /// Changes the settings of the bucket. `content` identifies the request in its idempotency key.
+    /// Changes the settings of the bucket. `content`, such as the request's body, becomes part of
+    /// the idempotency key by which the cluster recognizes a retry.
     ///
     /// A real change needs admin access, and a feature level with bucket settings. But applications
     /// send the same settings whenever they start. So a request that changes nothing needs only
@@ -121,13 +126,14 @@ impl Call<'_> {
     pub(super) async fn configure(&self, change: BucketChange, content: &[u8]) -> S3Result {
         let apply_change = async {
             self.require_settings().await?;
+            // This client's writes need admin access, and `once` adds the idempotency key to them.
             let administrator = self.once(self.administrator()?, content);
             let old = match self.host.reader().bucket_details(&self.head.bucket).await {
                 Err(ClientError::Refused(_)) => BucketSettings::default(),
                 old => old.or_s3()?.settings,
             };
-            // If the change makes the bucket private, record that, so that the servers'
-            // configuration does not make it public again.
+            // A server's configuration can declare a bucket public. If the change makes the bucket
+            // private, mark that in its settings, so that no server makes it public again.
             let change = old.with_private_mark(change.clone());
             administrator.configure_bucket(&self.head.bucket, change).await.or_s3()
         };
@@ -142,8 +148,9 @@ impl Call<'_> {
             return Err(error);
         }
 
-        // The key is no administrator, or the feature level is too low. Succeed anyway if the
-        // change would leave the settings as they are, apart from the stored text of the documents.
+        // The access key lacks admin access, or the feature level is too low. Succeed anyway if the
+        // change would leave the settings as they are. The comparison ignores `s3_wording`, which
+        // only keeps the text of a client's document so that the client can read it back.
         let old = self.settings(Access::Write).await?;
         let mut change = change;
         change.s3_wording.clear();
@@ -179,6 +186,7 @@ impl Call<'_> {
     pub(super) async fn put_bucket_versioning(&self, body: &[u8]) -> S3Result<Response> {
         const OFF: &[Element] = &[("Status", SUSPENDED), ("MfaDelete", "Disabled")];
         let found = check_document(body, VERSIONING, "VersioningConfiguration", OFF)?;
+        // A document without a `Status` changes nothing, so there is no note to store.
         if !found.contains(&"Status") {
             self.check_bucket(Access::Admin).await?;
             return Ok(empty(StatusCode::OK));
@@ -228,7 +236,7 @@ impl Call<'_> {
         Setting::of(self.head).ok_or_else(not_implemented)
     }
 
-    /// Checks that the bucket exists, and that the key has the access.
+    /// Checks that the bucket exists, and that the request's access key has `access` to it.
     async fn check_bucket(&self, access: Access) -> S3Result {
         self.reader(access).bucket(&self.head.bucket).await.or_s3().map(drop)
     }

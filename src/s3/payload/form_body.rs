@@ -4,6 +4,9 @@
 //! The form's signature is one of the fields, so they are read before the sender is authenticated.
 //! Their total size is therefore limited. Existing libraries are not used because they buffer
 //! without a limit.
+//!
+//! Another field is the form's *policy*: a signed document that says what may be uploaded, such as
+//! the range of sizes that the file may have.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -100,7 +103,8 @@ impl FormBody {
     }
 
     /// Returns a lower bound for the size of the file, capped at the maximum that the policy
-    /// allows. At most `MAX_FIELDS` bytes of the body precede the file, and as many follow it.
+    /// allows. At most `MAX_FIELDS` bytes of the body precede the file, and as many follow it. For
+    /// example, a body of 100 KiB has a file of at least 100 - 20 - 20 = 60 KiB.
     pub(crate) fn least_size(&self) -> u64 {
         self.length.saturating_sub(2 * MAX_FIELDS as u64).min(*self.sizes.end())
     }
@@ -134,6 +138,7 @@ impl FormBody {
     /// Reads and checks the rest of the body after the file, and checks the file's minimum size. As
     /// in S3, fields after the file are ignored, such as the form's submit button.
     async fn finish(&mut self) -> S3Result {
+        // Read the rest of the body. Refuse it if it is too long, or has a second field `file`.
         while self.buffer.len() <= MAX_FIELDS
             && let Some(piece) = receive(&mut self.body).await?
         {

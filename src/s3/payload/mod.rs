@@ -2,7 +2,9 @@
 //! without an error only if all of them match, so corrupted content is never committed.
 //!
 //! The *body* is the bytes that HTTP delivers, and the *content* is what remains after `Wire` has
-//! removed any framing, such as `aws-chunked`. The S3 operations read the content from a `Payload`.
+//! removed any framing. An `aws-chunked` body, for example, is framed in chunks, and may end with a
+//! *trailer*, which is a header that follows the content. The S3 operations read the content from a
+//! `Payload`.
 
 pub(crate) mod form_body;
 mod wire;
@@ -128,8 +130,11 @@ impl Payload {
         self.hasher.idle().expect("invariant: nothing has been read").add(algorithm);
     }
 
-    /// Returns the minimum memory for passing the content on to the cluster, in bytes. That is one
-    /// chunk, plus the pieces that the chunk was copied from, which are kept until they are hashed.
+    /// Returns the minimum memory for passing the content on to the cluster, in bytes.
+    ///
+    /// The content enters the log in chunks of `CHUNK_BYTES`, which are unrelated to the chunks of
+    /// `aws-chunked`. One such chunk is in memory twice: as the chunk itself, and as the received
+    /// pieces that it was copied from, which are kept until they are hashed.
     pub(crate) fn memory(&self) -> usize {
         2 * self.length.unwrap_or(u64::MAX).min(CHUNK_BYTES as u64) as usize
     }
@@ -169,6 +174,7 @@ impl Payload {
     /// Returns the next piece of the content, or `None` once all of it is read and verified.
     async fn piece(&mut self) -> S3Result<Option<Bytes>> {
         while self.digests.is_none() {
+            // Wait until the hasher has room for another piece.
             self.hasher.ready().await.map_err(|error| failed(&error))?;
             let Some(piece) = self.wire.next().await? else {
                 let hasher = self.hasher.finish().await.map_err(|error| failed(&error))?;
@@ -251,6 +257,8 @@ fn announced_length(
         let message = "the body is `aws-chunked`, but `x-amz-content-sha256` does not say so";
         return Err(s3_error!(InvalidRequest, "{message}"));
     }
+    // With `Transfer-Encoding`, no length is known in advance. The `Content-Length` of a form also
+    // counts its other fields, so it is not the length of the file.
     if head.headers.contains_key("transfer-encoding") || matches!(encoding, Encoding::Form(_)) {
         return Ok(None);
     }

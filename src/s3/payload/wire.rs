@@ -1,6 +1,7 @@
 //! Removes the framing from the body of a request, and yields the content to `Payload`, which
 //! verifies it. The header `x-amz-content-sha256` says whether a body is plain or framed in chunks
-//! (`aws-chunked`). In a browser upload, the content is the file of a form.
+//! (`aws-chunked`). The chunks may be followed by a *trailer*, a header with the content's
+//! checksum. In a browser upload, the content is the file of a form.
 
 use bytes::Bytes;
 

@@ -93,11 +93,15 @@ impl<'a> Cursor<'a> {
         })
     }
 
-    /// Parses the rest of the line with `parse`, in up to three attempts:
-    /// 1. A no-break space inside a word belongs to the word, because names may contain one.
-    /// 2. If that fails, such a space separates words.
-    /// 3. If that fails, blanks also separate the servers of a list. This comes last because `1 2`
-    ///    may have another meaning, as in `speed 1 2`.
+    /// Parses the rest of the line with `parse`. A blank can have several meanings, so this makes
+    /// up to three attempts, and returns the first that succeeds:
+    ///
+    /// 1. Only a space or a tab ends a word. A no-break space inside a word belongs to the word,
+    ///    because the name of a file may contain one.
+    /// 2. Every blank ends a word. This attempt is skipped if the line has only ASCII blanks.
+    /// 3. Blanks also separate the servers of a list, so `crash 1 2` means `crash 1,2`. This comes
+    ///    last because `1 2` may have another meaning: `speed 1 2` gives server 1 a latency of 2
+    ///    ms.
     ///
     /// Returns the parsed value, and the remarks of the successful attempt.
     pub(crate) fn read<T>(
@@ -299,8 +303,9 @@ impl<'a> Cursor<'a> {
             token.text = format!("{} {}", token.text, next.text);
             token.span.end = next.span.end;
             let parsed = parse(&token.text);
-            // A unit of time belongs to the number before it even if `parse` refuses the pair, so
-            // that the error is about both.
+            // A unit of time belongs to the number before it, even if `parse` refuses the pair. For
+            // `wait 25 h`, the error must say that the duration is too long. Otherwise the parser
+            // would accept `25` as seconds, and then complain about a stray `h`.
             let is_number_with_unit = count == 2 && jangada_text::is_unit_of_time(&next.text);
             if parsed.is_ok() || is_number_with_unit {
                 best = (parsed, token.clone());
@@ -334,8 +339,10 @@ impl<'a> Cursor<'a> {
         Ok(Token { text, span: start..self.at })
     }
 
-    /// Consumes the rest of the line verbatim, after the blanks that end the word before it. Fails
-    /// if it is empty.
+    /// Consumes the rest of the line verbatim. Fails if it is empty.
+    ///
+    /// The text begins after the separator from the previous word, which is one blank of any kind
+    /// and then any spaces and tabs. A no-break space after that separator is part of the text.
     pub(crate) fn verbatim(&mut self, what: &str) -> Result<Token> {
         let rest = self.rest();
         let text = rest.strip_prefix(is_blank).unwrap_or(rest).trim_start_matches([' ', '\t']);
@@ -352,7 +359,7 @@ impl<'a> Cursor<'a> {
         if self.rest().starts_with('"') { self.double_quoted().map(Some) } else { Ok(None) }
     }
 
-    /// Consumes a JSON value, which may be in the shorter form that resembles Rust.
+    /// Consumes a JSON value. It may also be written in the style of Rust, as in `Deposit(ada, 5)`.
     pub(crate) fn json(&mut self) -> Result<Json> {
         let (json, end) = Json::scan(self.line, self.at)?;
         self.at = end;

@@ -342,7 +342,8 @@ impl Display for Statement {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::Order(order) => order.fmt(f),
-            // `back` is the mirror image of `there`, so the arrow `<->` implies it.
+            // `cut 1 <-> 2` is stored as two orders: `there` is `cut 1 -> 2`, and `back` is
+            // `cut 2 -> 1`. Writing `there` with the arrow `<->` expresses both.
             Self::BothWays { there, back: _ } => write_order(f, there, "<->"),
             Self::Create { servers, learner } => {
                 f.write_str("create")?;

@@ -49,7 +49,8 @@ impl ParseError {
         let mistake_column = columns(line, self.span.start);
         let carets = (columns(line, self.span.end) - mistake_column).clamp(1, MAX_EXCERPT_CHARS);
 
-        // Skip as much of the beginning of a long line as is needed for the mistake to fit.
+        // Cut off the beginning of a long line, so that the mistake lies within the excerpt. If the
+        // mistake ends at column 100, for example, an excerpt of 90 characters skips the first 10.
         let skipped = (mistake_column + carets).saturating_sub(MAX_EXCERPT_CHARS);
         let shown: String =
             line.chars().skip(skipped).take(MAX_EXCERPT_CHARS).map(printable).collect();

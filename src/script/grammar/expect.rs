@@ -5,6 +5,10 @@
 //!
 //! Most expectations are about a `ClusterState`, and can take two durations. With `within`, the
 //! state must be reached in that time. With `for`, it must last for that time.
+//!
+//! In a keyword's row, `arguments` drives tab completion. It has one space-separated item for each
+//! argument, with alternatives separated by `/`. A word in capitals is a placeholder, and `_` means
+//! that there is nothing to offer.
 
 use jangada_engine::Servers;
 use jangada_invariants::Property;
@@ -310,6 +314,7 @@ fn expected_state(c: &mut Cursor<'_>, state: ClusterState) -> Result<Statement> 
         within = duration("within")?;
     }
 
+    // Without `within`, the time limit is zero, which means that the state must hold now.
     let within = within.unwrap_or_default();
     expected(match time {
         Some(time) => Expectation::Lasting { state, within, time },
@@ -456,7 +461,8 @@ fn progress(c: &mut Cursor<'_>) -> Result<Statement> {
     expected(Expectation::Progress { within: value::duration(c, None)? })
 }
 
-/// Parses the rest of `expect refused [because TEXT] FILE-COMMAND|ORDER`.
+/// Parses the rest of `expect refused [because TEXT] FILE-COMMAND|ORDER`. A file command is a call
+/// to the state machine, such as `append`. An order acts on the cluster itself, such as `crash 2`.
 fn refused(c: &mut Cursor<'_>) -> Result<Statement> {
     let because = c.optional("because", |c| Ok(c.next_word("part of the reason")?.text))?;
     if let Some(order) = parse::order(c)? {

@@ -2,8 +2,11 @@
 //!
 //! Each command has four parts in this file: a variant of [`FileCommand`], a row in [`KEYWORDS`]
 //! with its help, a parser, and a `Display` form that parses back to the same command. A parser is
-//! called with the cursor `c` just after its keyword. The laboratory carries the commands out, in
-//! `lab/run/caller.rs`.
+//! called with the cursor `c` just after its keyword. The crate `jangada-lab` carries the commands
+//! out, in `lab/run/caller.rs`.
+//!
+//! The *host* is the computer that runs the console. Its local files are distinct from the files
+//! that the cluster replicates.
 
 use std::fmt::{self, Display, Formatter};
 
@@ -26,11 +29,12 @@ const CHANGE: &str = "a change of a file, such as `append notes.txt \"x\"`";
 /// A command on the replicated files, or on a custom state machine.
 ///
 /// The fields of the variants follow these conventions:
+///
 /// - A `file` is a uuid, a unique prefix of one, or a name. For a rename, it may also be a folder,
 ///   which ends with `/`.
 /// - A `path` is a path on the host.
-/// - With a `revision`, a change applies only if the file has this revision. Revision 0 requires
-///   that the file does not exist.
+/// - A file's revision counts its changes. With a `revision`, a change applies only if the file has
+///   this revision. Revision 0 requires that the file does not exist.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum FileCommand {
     /// Stores a file of the host in the cluster.
@@ -131,12 +135,13 @@ pub enum FileCommand {
     },
     /// Makes all of these changes, or none.
     Batch(Vec<FileCommand>),
-    /// Makes a named client request a lock.
+    /// Makes a client request a lock. The line gives that client a name, such as `ada` in
+    /// `lock printer as ada`.
     Take(Take),
     /// Makes a named client release its lock, or stop waiting for it.
     Unlock(Claim),
     /// Makes a change only if the named client still holds the named lock. The change carries the
-    /// client's fencing token.
+    /// client's fencing token, by which the cluster checks that the lock has not been lost.
     IfLock(Claim, Box<FileCommand>),
     /// Shows the locks, and whether each client believes that it holds its lock.
     Locks,
@@ -147,6 +152,10 @@ pub enum FileCommand {
 }
 
 /// The keywords that the help lists in its section on files.
+///
+/// In a row, `arguments` drives tab completion. It has one space-separated item for each argument,
+/// with alternatives separated by `/`. A word in capitals is a placeholder, and `_` means that
+/// there is nothing to offer.
 pub(super) const KEYWORDS: &[Keyword] = &[
     Keyword {
         names: &["load", "put"],
@@ -563,6 +572,7 @@ pub(super) fn batch(c: &mut Cursor<'_>) -> Result<FileCommand> {
             return Err(extra_change.error(format!("a batch has at most {MAX_BATCH} changes")));
         }
         parts.push(change(c, "a batch can have")?);
+        // The last change may be followed by a `;`, too.
         if !c.eat_symbol(";") || c.at_end() {
             return Ok(FileCommand::Batch(parts));
         }
@@ -636,8 +646,9 @@ fn condition(c: &mut Cursor<'_>) -> Result<Option<u64>> {
     })
 }
 
-/// Parses `watch`, or `watch files [from INDEX] [for DURATION]`, where `files` is optional before
-/// `from` and `for`.
+/// Parses what follows `watch`. A plain `watch` toggles the display of live events, whereas
+/// `watch files [from INDEX] [for DURATION]` shows the changes of files. The word `files` may be
+/// left out if `from` or `for` follows.
 pub(super) fn watch(c: &mut Cursor<'_>) -> Result<Statement> {
     let says_files = c.eat_keyword("files");
     let from = c.optional("from", value::index)?;
@@ -648,8 +659,10 @@ pub(super) fn watch(c: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::WatchFiles(WatchFiles { from, time }))
 }
 
-/// Parses `FILE TEXT` or `FILE @PATH`, which `if revision N` may follow. An unquoted text that ends
-/// with those words is refused, because they would silently become part of the text.
+/// Parses `FILE TEXT` or `FILE @PATH` in a change, where the condition `if revision N` may follow.
+///
+/// An unquoted text extends to the end of the line, so it would silently swallow the condition. A
+/// line such as `append a.txt hi if revision 3` is therefore refused.
 pub(super) fn file_and_content(c: &mut Cursor<'_>) -> Result<(String, Content)> {
     checked_content(c, remark::refuse_condition)
 }
@@ -686,6 +699,7 @@ fn checked_content(
     let text = after_file.verbatim("a text, or @ and a path")?;
     *c = after_file;
     check_unquoted(&text)?;
+    // Warn the user if a part of the text looks like syntax, such as a `# comment`.
     c.remark(remark::on_verbatim(&text.text, c.variables()));
     Ok((file, Content::Text(text.text.into_bytes())))
 }

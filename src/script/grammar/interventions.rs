@@ -1,6 +1,7 @@
-//! These functions parse interventions: the orders that only a sandbox can carry out, such as
-//! dropping one message, firing a timer or switching on a bug. The table of keywords calls each
-//! parser with the cursor `c` just after the order's keyword.
+//! These functions parse *interventions*, such as dropping one message, firing a timer or switching
+//! on a bug. Such commands work only in a *sandbox*, which is a whole cluster in one process, with
+//! a simulated network. The table of keywords calls each parser with the cursor `c` just after the
+//! command's keyword.
 
 use std::num::NonZeroU64;
 
@@ -60,8 +61,9 @@ pub(super) fn timer(c: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::Intervene(Intervention::Timer { servers, action }))
 }
 
-/// Parses `request SERVERS [commands NUMBER|client ...]`. It sends commands to a student's Raft in
-/// `jangada exercise`, or with `client` a call to its key-value service.
+/// Parses `request SERVERS [commands NUMBER|client ...]`, which is for `jangada exercise`, where
+/// the servers run a student's implementation of Raft. By default, it sends commands to that Raft.
+/// With `client`, it calls the student's key-value service instead.
 pub(super) fn request(c: &mut Cursor<'_>) -> Result<Statement> {
     let servers = value::servers(c)?;
     if let Some(call) = c.optional("client", service_call)? {
@@ -123,6 +125,7 @@ pub(super) fn rate(c: &mut Cursor<'_>) -> Result<Statement> {
 
     if c.eat_keyword("queue") {
         let (size, token) = c.value("a size, such as 1MiB", jangada_text::size)?;
+        // The default size is that of a real connection's queue, and is also the maximum.
         if size > Rate::QUEUE {
             return Err(token.error(format!("a queue can hold at most {}MiB", Rate::QUEUE >> 20)));
         }
@@ -156,7 +159,8 @@ fn message_number(c: &mut Cursor<'_>) -> Result<u64> {
     value::number(c, "the number of a message, without #", 1, u64::MAX)
 }
 
-/// Parses what follows `duplicate`: either a choice of messages, or a probability for links.
+/// Parses what follows `duplicate`. The keyword has two forms: `duplicate message 17` duplicates
+/// chosen messages, and `duplicate 10%` makes links duplicate messages at random.
 pub(super) fn duplicate(c: &mut Cursor<'_>) -> Result<Statement> {
     if ["message", "next", "every"].iter().any(|word| c.clone().eat_keyword(word)) {
         on_messages(c, MessageAction::Duplicate)

@@ -73,7 +73,8 @@ impl Json {
             _ => None,
         };
 
-        // `text` is a single line, so the error's column is an offset in it.
+        // `text` is a single line, so the error's column is an offset in it. The token at fault is
+        // the first one that ends at or after that offset.
         if let Some((message, column)) = error.rsplit_once(" at line 1 column ")
             && let Ok(column) = column.parse::<usize>()
         {
@@ -188,6 +189,7 @@ impl<'a> Scanner<'a> {
             "" => self.rest().starts_with(['{', '[', '(', '"']),
             next => !TRAILING_KEYWORDS.iter().any(|keyword| keyword.eq_ignore_ascii_case(next)),
         };
+        // The word is already emitted, so insert the `{` before it.
         if has_content {
             self.tokens.insert(word_index, ("{".to_owned(), None));
             self.add(":");
@@ -212,7 +214,8 @@ impl<'a> Scanner<'a> {
     }
 
     /// Reads an opening bracket, comma-separated items with an optional trailing comma, and `end`.
-    /// The brackets become the tokens `open` and `close`. Returns the number of items.
+    /// `end` is the closing bracket as it is typed, whereas `open` and `close` are the brackets to
+    /// emit. They differ for a tuple: `(1, 2)` becomes `[1,2]`. Returns the number of items.
     fn items(
         &mut self,
         [open, close]: [&str; 2],

@@ -2,8 +2,8 @@
 //! has their types, keywords, parsers and canonical text.
 //!
 //! A lock is a file of the file store that exists only as long as a client renews it within its
-//! TTL. A *holder* is a client that a script names, such as `ada` in `lock printer as ada`. It is
-//! called a holder even while it waits for the lock, and after it has lost the lock.
+//! time to live (TTL). A *holder* is a client that a script names, such as `ada` in `lock printer
+//! as ada`. It is called a holder even while it waits for the lock, and after it has lost the lock.
 
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
@@ -174,7 +174,8 @@ pub(super) fn time_to_live(c: &mut Cursor<'_>) -> Result<Duration> {
     Ok(ttl)
 }
 
-/// Parses the feature level after `level`.
+/// Parses the number after `level`. This *feature level* determines which features a cluster can
+/// use, such as locks.
 fn level(c: &mut Cursor<'_>) -> Result<Statement> {
     let first = FeatureLevel::FIRST.get().into();
     let newest = FeatureLevel::NEWEST.get().into();
@@ -207,6 +208,7 @@ fn if_lock(c: &mut Cursor<'_>) -> Result<FileCommand> {
     let change = if c.eat_keyword("batch") {
         files::batch(c)?
     } else {
+        // The text begins an error message, which `change` completes with the other valid commands.
         files::change(c, "`if-lock` can precede `batch`,")?
     };
     Ok(FileCommand::IfLock(claim, Box::new(change)))

@@ -1,5 +1,6 @@
-//! These functions parse the orders to a cluster's supervisor, such as `start`, `partition` and
-//! `members`. The table in `keywords/` maps each keyword to its function, which parses the rest of
+//! These functions parse *orders*: the commands that act on the cluster itself, such as `start`,
+//! `partition` and `members`. The *supervisor*, the actor that controls the servers, carries them
+//! out. The table in `keywords/` maps each keyword to its function, which parses the rest of
 //! the line.
 //!
 //! Some orders also accept the syntax that is common in classroom Raft projects. Where a line can
@@ -43,6 +44,7 @@ pub(super) fn start(c: &mut Cursor<'_>) -> Result<Statement> {
 /// number needs a unit, because a plain number would look like a server.
 pub(super) fn speed(c: &mut Cursor<'_>) -> Result<Statement> {
     let mut ahead = c.clone();
+    // The last argument of `value::latency` is the unit of a plain number. `None` demands a unit.
     let (servers, latency) = if let Ok(latency) = value::latency(&mut ahead, None) {
         *c = ahead;
         (value::servers(c)?, latency)
@@ -56,8 +58,10 @@ pub(super) fn speed(c: &mut Cursor<'_>) -> Result<Statement> {
 /// `throttle SERVERS` sets the latency `slow`, and `throttle SERVERS off` sets it to zero.
 pub(super) fn throttle(c: &mut Cursor<'_>) -> Result<Statement> {
     // Try the two extra forms, first with commas between the servers and then with spaces.
-    // With spaces, only single digits are servers: `throttle 1 2` names two servers, whereas
-    // `throttle 1 200` names one server and a latency in milliseconds.
+    //
+    // With spaces, a number could be either a server or a latency, so only single digits count as
+    // servers. `throttle 1 2` names two servers. `throttle 1 200` matches neither extra form, and
+    // `speed` then reads it as one server and a latency of 200 ms.
     let are_single_digits =
         |servers: &Servers| matches!(servers, Servers::Only(ids) if ids.iter().all(|id| id.0 < 10));
     let with_commas = c.clone();
@@ -122,8 +126,9 @@ pub(super) fn partition(c: &mut Cursor<'_>) -> Result<Statement> {
         let start = c.position();
         let group = value::servers(c)?;
 
-        // Whoever writes `partition 1,2 3,4` means two groups, and forgot the `|`. If blanks
-        // separate servers, that line would silently become a single group of four, so reject it.
+        // Whoever writes `partition 1,2 3,4` means two groups, and forgot the `|`. In the mode
+        // where blanks separate servers, that line would silently become a single group of four. So
+        // reject a single group that mixes blanks and commas. `partition 1 2` remains valid.
         let is_single_group_with_blanks =
             c.blanks_separate_servers() && groups.is_empty() && c.at_end();
         if is_single_group_with_blanks && c.has_comma() {
@@ -225,9 +230,12 @@ pub(super) fn create(c: &mut Cursor<'_>) -> Result<Statement> {
 
 /// Parses the arguments of `remove`.
 ///
-/// With spaces, as in `remove 1 2`, the statement removes both servers. With commas, as in `remove
-/// 1,2`, it is a single order that names two servers, which the supervisor refuses. Scenarios may
-/// rely on that refusal.
+/// The supervisor removes only one server per order. Here, unlike elsewhere, it matters how a list
+/// is written:
+///
+/// - `remove 1 2` becomes a `Statement::Remove`, which removes both servers.
+/// - `remove 1,2` becomes a single order that names two servers, which the supervisor refuses.
+///   Scenarios may rely on that refusal.
 pub(super) fn remove(c: &mut Cursor<'_>) -> Result<Statement> {
     Ok(match value::servers(c)? {
         Servers::Only(list) if list.len() > 1 && c.blanks_separate_servers() => {
@@ -282,6 +290,7 @@ fn one_number(c: &mut Cursor<'_>) -> Result<ServerId> {
 
 /// Parses the links after `heal`. Naming none, or `all`, means all links.
 pub(super) fn heal(c: &mut Cursor<'_>) -> Result<Statement> {
+    // Consume `all` only if it ends the line. In `heal all -> 3`, it is the start of the links.
     let mut ahead = c.clone();
     if ahead.eat_keyword("all") && ahead.at_end() {
         *c = ahead;

@@ -3,7 +3,8 @@
 //! `let`, `wait` and `try`.
 //!
 //! A line has the form `[&] [at SERVER] KEYWORD ARGUMENTS`. The two *prefixes* apply to *file
-//! commands*, which are the calls to the state machine, such as `append` or `propose`.
+//! commands*, which are the calls to the state machine, such as `append` or `propose`. An *order*
+//! instead acts on the cluster itself, such as `crash 2`.
 //!
 //! Each parser consumes words from the cursor `c`. To look ahead, it parses a copy of the cursor,
 //! `ahead`, and assigns that copy back to `c` if the words match.
@@ -25,6 +26,7 @@ use crate::{ParseError, Snapshots};
 
 /// Parses one line. Returns `None` if the line is blank or only a comment.
 pub fn parse(line: &str, variables: &Variables) -> Result<Option<Statement>> {
+    // Remarks are notes for the user on how the line was interpreted. This function drops them.
     let (statement, _remarks) = Cursor::new(line, variables)?.read(self::line)?;
     Ok(statement)
 }
@@ -107,6 +109,8 @@ fn statement(c: &mut Cursor<'_>) -> Result<Statement> {
             call: FileCall { at: prefix.at, command },
             background: prefix.background,
         }),
+        // Only the parsed statement shows whether the line has one of those forms. Their `at` must
+        // stand directly before the call, as in `& try at 1 query`, and not among the prefixes.
         Grammar::Statement(parse) if may_run_in_background => match parse(c) {
             Ok(Statement::Expect(Expectation::Unknown(call))) if prefix.at.is_none() => {
                 Ok(Statement::ExpectUnknownInBackground(call))
@@ -120,6 +124,8 @@ fn statement(c: &mut Cursor<'_>) -> Result<Statement> {
         Grammar::Order(parse) | Grammar::Statement(parse) => {
             prefix.reject_prefix(word.name()).and_then(|()| parse(c))
         }
+        // `Prefix::parse` has consumed the real prefixes, so this is one in disguise, such as a
+        // quoted `"at"`.
         Grammar::Prefix => Err(c.expected("a file command")),
     };
     finish(c, word, parsed)
@@ -134,7 +140,7 @@ fn finish<T>(c: &mut Cursor<'_>, word: &Keyword, parsed: Result<T>) -> Result<T>
 /// Looks `token` up among the keywords in `words`.
 ///
 /// The error for an unknown word suggests the nearest keyword. If none is near, it refers the user
-/// to `help`, the command that lists `words`.
+/// to the command in the parameter `help`, which lists `words`, such as `help expect`.
 fn keyword(
     token: &Token,
     words: impl IntoIterator<Item = &'static Keyword> + Clone,
@@ -260,6 +266,8 @@ pub(super) fn attempt(c: &mut Cursor<'_>) -> Result<Statement> {
         match finish(c, word, parsed)? {
             Statement::Order(order) => return Ok(Statement::Try(order)),
             Statement::Intervene(order) => return Ok(Statement::TryIntervene(order)),
+            // These are `create` without exactly one server, and `remove` with several. Neither is
+            // a single order.
             Statement::Create { .. } | Statement::Remove(_) => {
                 let message = "after `try`, this command needs the number of one server";
                 return Err(ParseError::new(c.span_since(start), message));
@@ -288,7 +296,8 @@ fn attempt_for(c: &mut Cursor<'_>) -> Result<Statement> {
     };
 
     match tried {
-        // `None` stands for the nested `try`.
+        // Refuse a nested `try`, for which `tried` is `None`. Also refuse the statements that are
+        // neither a command, a `wait` nor an `expect`.
         None
         | Some(
             Statement::Let { .. }
@@ -371,7 +380,8 @@ pub(super) fn disks_setting(c: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::Setting(Setting::Disks(kind)))
 }
 
-/// Parses what follows `snapshots`: `every ENTRIES [keep ENTRIES]`.
+/// Parses what follows `snapshots`: `every ENTRIES [keep ENTRIES]`. `keep` is the number of entries
+/// that stay in the log although a snapshot covers them. Its default is capped at `every`.
 pub(super) fn snapshots_setting(c: &mut Cursor<'_>) -> Result<Statement> {
     c.expect_keyword("every")?;
     let every = value::number(c, "entries", 1, u64::MAX)?;

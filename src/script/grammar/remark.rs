@@ -50,8 +50,8 @@ impl Remark {
         Self { kind: Kind::Doubtful, ..Self::usual(typed, meant) }
     }
 
-    /// Returns whether the remark should be shown even in a run that does not print the result of
-    /// each line.
+    /// Returns whether the remark is a warning. A warning should be shown even in a run that does
+    /// not print the result of each line.
     pub fn is_warning(&self) -> bool {
         self.kind != Kind::Usual
     }
@@ -69,8 +69,10 @@ pub fn with_remarks(line: &str, variables: &Variables) -> Option<(Statement, Vec
     let parsed = Cursor::new(line, variables).and_then(|c| c.read(parse::line));
     let Ok((Some(statement), mut remarks)) = parsed else { return None };
 
-    // Drop the remarks about rounding to milliseconds where it does not matter. `why` sets no
-    // timer. If rounding makes a `wait` too long, the next `wait` is shortened to make up for it.
+    // Timers round up to whole milliseconds, but for two statements that deserves no remark:
+    //
+    // - The time in `why ... at TIME` only names a moment, and sets no timer.
+    // - If rounding makes a `wait` too long, the next `wait` is shortened to make up for it.
     if matches!(statement, Statement::Why(_) | Statement::Wait(Wait::Time(_))) {
         remarks.retain(|remark| remark.kind != Kind::Rounded);
     }
@@ -171,6 +173,9 @@ pub(crate) fn refuse_condition(text: &Token) -> Result<()> {
 /// Adds the likely cause to an error if the line has a typographic quote, dash or arrow, which
 /// looks like the ASCII syntax of the language but is not.
 pub(crate) fn blame_lookalike(line: &str, mut error: ParseError) -> ParseError {
+    // A typographic quote can cause an error further right, because it fails to enclose several
+    // words. So look for a quote up to the end of the mistake, but for a dash or an arrow only
+    // within it.
     let up_to_mistake = line.get(..error.span.end).unwrap_or(line);
     let mistake = line.get(error.span.clone()).unwrap_or_default();
     let quote = words(up_to_mistake).find_map(|word| word.matches(TYPOGRAPHIC_QUOTES).next());
@@ -194,12 +199,14 @@ pub fn check_guess(line: &str) -> Result<()> {
     let to_ascii = |c: char| match c {
         _ if c.is_ascii() => c,
         _ if is_blank(c) => ' ',
+        // The unit `µs` means the same as `us`, so a duration with it is accepted.
         'µ' => 'u',
         _ => '?',
     };
 
     // An unbound variable would be a parse error, so bind every variable that the line mentions.
-    // Any values will do, as long as they differ.
+    // Any values will do, as long as they differ: `partition $a | $b` must not name a server twice.
+    // They count down from `u64::MAX`, to differ from the numbers that the line itself has, too.
     let names = line.split('$').skip(1).map(|rest| rest.trim_start_matches('{'));
     let names = names.map(|rest| rest[..name_length(rest)].to_owned());
     let values = (1..).map(|number| Value::Server(jangada_raft::ServerId(u64::MAX - number)));

@@ -1,6 +1,15 @@
-//! A parsed line is a [`Statement`]. This module defines it and its parts, which the laboratory and
-//! the console execute.
+//! A parsed line is a [`Statement`]. This module defines it and its parts. The crates `jangada-lab`
+//! and `jangada-console` execute them.
 //!
+//! The comments below use these terms:
+//!
+//! - A *scenario* is a file of statements. Its *settings* come first, and configure the cluster.
+//!   Every other line is a *step*.
+//! - An *order* acts on the cluster itself, such as `crash 2`. The *supervisor*, the actor that
+//!   controls the servers, carries it out.
+//! - A *sandbox* is a whole cluster in one process, with a simulated network and simulated disks.
+//! - *Virtual time* is a simulated clock that jumps to the next timer whenever the cluster is idle.
+//! - The *host* is the computer that runs the console. Its files are not those of the cluster.
 //! - A *file command* is a call to the state machine, such as `append` or `propose`.
 //! - A *job* is a command or a group of clients that runs in the background.
 //! - A *lock holder* is a client that a script names when it takes a lock, as in `lock a as ada`.
@@ -64,8 +73,10 @@ pub enum Statement {
         line: Box<Statement>,
     },
     /// `as-typed`: runs the remaining lines as if they were typed at the prompt in virtual time.
-    /// Each line then ends only once no task has anything left to do at the current virtual time,
-    /// and the scenario does not wait for its background jobs at the end.
+    /// This has two effects:
+    ///
+    /// - After each line, the servers finish all work that is due at the current virtual time.
+    /// - The scenario does not wait for its background jobs at its end.
     AsTyped,
     /// Starts simulated clients in the background.
     Clients(Clients),
@@ -103,7 +114,8 @@ pub enum Statement {
     Stall(String),
     /// Resumes the stalled lock holder with this name.
     Wake(String),
-    /// Raises the feature level. A scenario with this as its first step begins at that level.
+    /// Raises the feature level, which determines the features that the cluster can use. A scenario
+    /// with this as its first step begins at that level.
     Level(FeatureLevel),
     /// Runs the scenario file at this path on the host.
     Submit(String),
@@ -243,7 +255,7 @@ pub enum TimeTravel {
     Goto(Duration),
     /// Discards the part of the recorded session that lies after the current virtual time.
     Fork,
-    /// Shows the recorded steps.
+    /// Shows the commands of the recorded session with their times, and the current time.
     Timeline,
 }
 
@@ -377,7 +389,8 @@ pub enum Expectation {
     /// The inner expectation does not hold. Expectations about a state of the cluster are negated
     /// with `ClusterState::Not` instead.
     Not(Box<Expectation>),
-    /// An order is refused. The order is a [`Statement::Order`] or the like.
+    /// An order is refused. The order is a [`Statement::Order`], or another statement that gives
+    /// orders, such as `BothWays` or `Intervene`.
     RefusedOrder {
         /// A text that the reason for the refusal must contain. With `None`, any reason will do.
         because: Option<String>,
@@ -573,8 +586,8 @@ impl ClusterState {
         }
     }
 
-    /// Returns whether the state is about past events that only the invariant monitor of a sandbox
-    /// records.
+    /// Returns whether the state is about past events. Only a sandbox records those, in the monitor
+    /// that checks Raft's safety properties.
     fn needs_monitor(&self) -> bool {
         match self {
             Self::Committed(_)
@@ -622,7 +635,9 @@ pub enum Setting {
     Disks(DiskKind),
     /// When servers take snapshots on their own.
     Snapshots(Snapshots),
-    /// Servers are notified when another server's process ends, and leaders have no leases.
+    /// `failover fast`: servers are notified when another server's process ends. If the leader
+    /// ends, the others then do not wait for an election timeout. This setting also switches off
+    /// the leaders' leases.
     FastFailover,
 }
 

@@ -1,5 +1,8 @@
 //! These functions parse the statements that move a console session in virtual time: `play`,
-//! `pace`, `step`, `rewind` and `goto`.
+//! `pace`, `step`, `rewind` and `goto`. *Virtual time* is the simulated clock of the cluster.
+//!
+//! Each parser is called with the cursor `c` just after its keyword. The argument `Some("s")` of
+//! `value::duration` makes a number without a unit mean seconds.
 
 use super::value;
 use crate::grammar::cursor::{Cursor, Result};

@@ -14,8 +14,10 @@ use crate::grammar::value;
 use crate::grammar::value::Time;
 use crate::{Inquiry, ParseError, Question};
 
-/// A question and the moment that it asks about. Unlike the public [`Inquiry`], this type can hold
-/// every question of the language, including `AnyQuestion::Overwritten`.
+/// A question and the moment that it asks about.
+///
+/// This is the internal counterpart of the public [`Inquiry`]. The public type cannot ask why an
+/// entry was overwritten, whereas this type can hold every question of the language.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct AnyInquiry {
     /// What to explain.
@@ -175,8 +177,9 @@ fn question(c: &mut Cursor<'_>) -> Result<AnyQuestion> {
     // If the verb did not precede the subject, it may follow it: `why 4 was overwritten`.
     let has_verb = has_leading_verb || eat_verb(c);
 
-    // Only questions about an entry have such a verb, the noun `entry`, or a term. Without any of
-    // these, the remaining words decide whether the number is an index or a server.
+    // A plain number may be an index (`why 4 not committed`) or a server (`why 4 lost leadership`),
+    // and the remaining words decide which. But a verb such as `was`, the noun `entry` or a term
+    // occurs only in a question about an entry, and rules out the questions about a server.
     let is_entry = has_verb || has_noun || term.is_some();
     if c.eat_keyword("overwritten") {
         Ok(AnyQuestion::Overwritten(Index(number), term))

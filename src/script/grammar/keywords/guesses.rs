@@ -73,8 +73,8 @@ pub(crate) fn suggestion<'a>(word: &str, known: impl Iterator<Item = &'a str>) -
 /// swapped, and has the same first letter. A replaced letter does not count, because that often
 /// makes another word.
 fn is_typo(word: &str, command: &str) -> bool {
-    // The words must be one edit apart. A Hamming distance of 1 means that this edit is a replaced
-    // letter.
+    // The words must be one edit apart: `stp` and `sotp` are typos of `stop`. A Hamming distance of
+    // 1 means that the edit is a replaced letter, as in `step`, so that case is excluded.
     word.chars().next() == command.chars().next()
         && strsim::damerau_levenshtein(word, command) == 1
         && strsim::hamming(word, command) != Ok(1)

@@ -38,9 +38,10 @@ pub(crate) struct Keyword {
 /// How the rest of a statement is parsed, after its keyword.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Grammar {
-    /// A file command, which may follow `&` and `at` and be part of an expectation.
+    /// A call to the state machine, such as `append` or `propose`. It may follow the prefixes `&`
+    /// (run in the background) and `at SERVER`, and may be part of an `expect` statement.
     File(fn(&mut Cursor<'_>) -> Result<FileCommand>),
-    /// An order to the supervisor, which may follow `try`.
+    /// An *order*, which acts on the cluster itself, such as `crash 2`. It may follow `try`.
     Order(fn(&mut Cursor<'_>) -> Result<Statement>),
     /// Any other statement.
     Statement(fn(&mut Cursor<'_>) -> Result<Statement>),
@@ -68,12 +69,13 @@ pub(crate) fn find(
     words.into_iter().find(|word| word.names.iter().any(|known| known.eq_ignore_ascii_case(name)))
 }
 
-/// Returns the first word of the canonical text of the order `name`, which may differ from the word
-/// that was typed: `create 6` is displayed as `add 6`. Returns `None` if `name` is not an order.
+/// Returns the keyword with which the order `name` is displayed once it has been parsed. That may
+/// differ from the word that was typed: `create 6` is displayed as `add 6`. Returns `None` if
+/// `name` is not an order.
 pub fn displayed_keyword(name: &str) -> Option<String> {
     let keyword = find(all(), name).filter(|it| matches!(it.grammar, Grammar::Order(_)))?;
 
-    // The table does not have the canonical word, so parse the keyword's example and display it.
+    // The table does not record that word, so parse the keyword's example and display it.
     let statement =
         super::parse::parse(keyword.example, &super::statement::Variables::new()).ok()??;
     statement.to_string().split(' ').next().map(str::to_owned)

@@ -143,8 +143,11 @@ enum Need<'a> {
     Files,
     /// The state machine must be a custom one.
     OwnMachine,
-    /// The state machine must support this call. If the statement expects a reply, the second field
-    /// holds that reply, which must be a valid value of the machine's reply or answer type.
+    /// The state machine must support this call. Despite its name, a `FileCommand` may also be a
+    /// `propose` or a `query` for a custom state machine.
+    ///
+    /// For `expect reply`, the second field holds the expected JSON. It must be valid as the
+    /// machine's `Part::Reply` for a `propose`, or as its `Part::Answer` for a `query`.
     Call(&'a FileCommand, Option<&'a Json>),
 }
 
@@ -167,6 +170,9 @@ impl Statement {
             return Some(Err(advice.to_owned()));
         }
 
+        // A student's servers support only some orders. They lack jangada's known bugs and its
+        // limit on the entries per message, and `expect linearizable` does not apply to them. Any
+        // other statement works unless it needs a particular state machine.
         let is_supported = match self {
             Self::Order(order) => check_kind_of_servers(order).is_ok(),
             Self::Intervene(Intervention::Bug(_) | Intervention::EntriesPerMessage(_))
@@ -180,7 +186,8 @@ impl Statement {
     /// machine or, without one, on the file store.
     ///
     /// # Errors
-    /// If the statement is for another state machine, or its JSON does not fit `machine`'s types.
+    /// If the statement is for another state machine, or its JSON is not valid for `machine`'s
+    /// types.
     pub fn check_for(&self, machine: Option<&dyn Schema>, line: &str) -> Result<()> {
         let whole_line = 0..line.trim_end().len();
         let refuse = |message: String| Err(ParseError::new(whole_line.clone(), message));
