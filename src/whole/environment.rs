@@ -67,6 +67,7 @@ impl Computer {
         clock: WallClock,
         bucket: Arc<dyn Bucket>,
     ) -> Environment {
+        // The server retries a failed request to the object store for a random time, below 1 s.
         let archive_timeouts = RetryTimeouts::of(lock(&self.rng).millis(0..1000));
         Environment {
             network: Arc::new(self.interface.clone()),
@@ -76,7 +77,8 @@ impl Computer {
             random: Arc::new(move || lock(&self.rng).uuid()),
             buckets: Arc::new(move |_, _| Ok(bucket.clone())),
             archive_timeouts,
-            // Simulated files are small, so the archive has to split them into small blobs.
+            // The archive splits large files into *blobs* of about this size. Simulated files are
+            // small, so the blobs have to be small too.
             blob_bytes: 8 << 10,
         }
     }
@@ -121,6 +123,7 @@ impl Threads for Computer {
     }
 
     fn run_blocking(&self, job: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()> {
+        // A short random delay stands in for the time that the job would take on another thread.
         let delay = sleep(lock(&self.rng).millis(0..5));
         Box::pin(async {
             delay.await;
@@ -264,6 +267,8 @@ async fn serve_port(mut listener: Listener, workers: Rc<Workers>, stop: Cancella
             while let Poll::Ready(Some(_)) = open.poll_join_next(context) {}
             listener.connections.poll_recv(context)
         });
+        // The outer `None` means that `stop` was cancelled, and the inner one that the listener was
+        // closed.
         let Some(Some((socket, from))) = stop.run_until_cancelled(accept).await else { break };
         if poll_fn(|context| service.poll_ready(context)).await.is_ok() {
             let served = service.call((Box::new(socket), from));

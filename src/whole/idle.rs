@@ -19,9 +19,12 @@ const GAUGES: [(&str, u64); 4] = [
     ("jangada_http_watches", 0),
     ("jangada_http_reserved_bytes", 0),
 ];
-/// The most memory and tasks that an idle server without files may hold. A new server has up to 39
-/// tasks and channels, and one more task may wait a minute to discard an interrupted upload. The
-/// bytes are for the server's caches and the tail of its log, which have limits of their own.
+/// The most memory and tasks that an idle server without files may hold.
+///
+/// `bytes` is the total, and `small_bytes` counts only allocations below 64 KiB. They allow for the
+/// server's caches and its latest log entries, which have limits of their own. `tasks` counts tasks
+/// and channels: a new server has up to 39, and one more task may wait a minute to discard an
+/// interrupted upload.
 const IDLE: Heap = Heap { bytes: 24 << 20, small_bytes: 2 << 20, tasks: 40 };
 /// Each worker of actix-web keeps up to 128 requests for reuse, with buffers of some 16 KiB. A
 /// server has two ports with two workers each. Only the activity `slow-uploads` has enough
@@ -37,8 +40,9 @@ pub(crate) async fn check(cluster: &Cluster, rng: &mut Rng) -> Check {
         eventually("nothing_leaks", async || is_idle(cluster, machine).await).await?;
     }
 
-    // A server has one task that listens, a task for each socket, and two tasks that keep dialing
-    // each server that has left.
+    // Count the tasks of the connections between servers. A server has one task that listens, a
+    // task for each socket, and two tasks that keep dialing each *retired* server, which is one
+    // that has been switched off for good.
     let running = machines.len();
     let retired = cluster.machines.borrow().len() - machines.len();
     let tasks_per_server = 1 + SOCKETS_PER_PEER * (running - 1) + SOCKETS_PER_PEER / 2 * retired;
@@ -65,6 +69,7 @@ pub(crate) async fn check(cluster: &Cluster, rng: &mut Rng) -> Check {
 /// Kills an idle server, and checks how much memory and how many tasks it held.
 async fn check_heap(cluster: &Cluster, machine: &Machine) -> Check {
     machine.retire(Signal::Kill).await;
+    // `last_heap` is what was freed when the killed process was dropped.
     let held = machine.last_heap.get();
     let pooled = if cluster.has_happened("slow-uploads") { REQUEST_POOL_BYTES } else { 0 };
     let limit = Heap { small_bytes: IDLE.small_bytes + pooled, ..IDLE };

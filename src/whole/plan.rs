@@ -71,7 +71,8 @@ impl Plan {
 
         let mut steps = Vec::new();
         let eras = if rng.chance(0.3) { 2 } else { 1 };
-        // An era has fewer than `limit` uses, and fewer than `limit` faults.
+        // An era has fewer than `limit` uses, and fewer than `limit` disturbances. The limit is 14
+        // for the first era, and 5 for the second.
         for (era, limit) in [14, 5].into_iter().enumerate().take(eras) {
             // In a short era, the activities overlap more with each other and with the bootstrap.
             let length_ms = limit * *rng.pick(&[200, 1000]);
@@ -139,6 +140,7 @@ impl Plan {
         if self.steps.len() < Self::new(self.seed).steps.len() {
             let numbers: Vec<_> = self.steps.iter().map(|it| it.number.to_string()).collect();
             command += " --steps ";
+            // Step numbers begin at 1, so `0` selects no step.
             command += &if numbers.is_empty() { "0".to_owned() } else { numbers.join(",") };
         }
         if let Some(bug) = self.bug {

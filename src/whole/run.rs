@@ -1,7 +1,10 @@
 //! Runs a plan of the simulation: bootstraps a cluster, starts each step at its time, lets the
 //! cluster heal, and makes the final checks.
 //!
-//! An *era* is the life of one cluster. A plan has one era, or two with a disaster between them.
+//! Each step starts an *activity*: a workload (a *use*), or a fault or operator's task (a
+//! *disturbance*). A cluster has *healed* when the disturbances are over and its servers are
+//! healthy. An *era* is the life of one cluster. A plan has one era, or two with a disaster between
+//! them.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -33,6 +36,7 @@ impl Plan {
             let journal = Rc::new(Journal::new(self.trace));
             journal.outcome_of(Box::pin(self.run_eras(journal.clone()))).await
         };
+        // A panic is caught, and its message is printed only if the run is being traced.
         let (outcome, panic) = catch_panics(self.trace.is_none(), || {
             run(ClockKind::Virtual, main).expect("invariant: the thread has no runtime")
         });
@@ -58,6 +62,7 @@ impl Plan {
             if let Action::Destroy(disaster) = step.action {
                 let mut step_rng = Rng::new(step.seed);
                 let next = step.perform(&cluster, (disaster.run)(&cluster, &mut step_rng)).await?;
+                // Check all calls of the old cluster's clients against its committed log.
                 cluster.history.check()?;
                 cluster = next;
                 self.run_era(1, &cluster, rng).await?;
@@ -68,8 +73,8 @@ impl Plan {
             cluster.count("files expired");
         }
 
-        // Make the final checks. The checks in `clean_up` need an empty store, so it first deletes
-        // all files.
+        // Remove any bucket quota that an activity has left, and make the final checks. The checks
+        // in `clean_up` need an empty store, so it first deletes all files.
         users::quotas::lift(&cluster, rng).await?;
         users::expiry::check_all_expire(&cluster, rng).await?;
         users::native::check_abandoned_upload(&cluster, rng).await?;

@@ -136,12 +136,14 @@ impl Setup {
     /// Writes the settings, tokens and secrets of server `id` to its drive. `data` is the path of
     /// its data directory, and `peers` are the servers whose addresses it knows.
     pub(crate) fn install(&self, drive: &Drive, id: ServerId, data: &str, peers: &[ServerId]) {
-        // The IDs start at 1, so the highest ID is the number of replicas.
+        // The `replicas-file` holds the number of servers. IDs start at 1, so that is the highest
+        // ID.
         drive.write_text(REPLICAS, &peers.iter().max().unwrap_or(&id).0.to_string());
 
         let mut settings = self.basic_settings(id, data, peers);
 
-        // Add the optional settings, and the files that they name.
+        // Add the optional settings, and the files that they name. Only every third server (1, 4,
+        // and so on) keeps an audit log.
         if id.0 % 3 == 1 {
             settings += &format!("audit-log = {AUDIT_LOG:?}\n");
         }

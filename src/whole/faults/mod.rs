@@ -1,5 +1,8 @@
 //! These activities of the whole-server simulation disturb the network, the processes, the clocks
 //! and the disks. Each fault ends by itself after some seconds.
+//!
+//! A *machine* is a simulated host with one server. `Machine::stop` ends the server's process, and
+//! returns a *downtime* guard. The machine restarts the server once that guard is dropped.
 
 pub(crate) mod disk;
 
@@ -108,6 +111,8 @@ pub(crate) async fn interrupt_write(cluster: &Cluster, rng: &mut Rng) -> Check {
         }
     }
     let _downtime = machine.stop(Signal::PowerOff).await;
+    // `stop` does nothing if the process has already ended. So cut the drive's power here too,
+    // which also cancels the scheduled failure if it has not happened yet.
     machine.drive.crash();
     Ok(())
 }
@@ -121,6 +126,7 @@ pub(crate) async fn shift_clock(cluster: &Cluster, rng: &mut Rng) -> Check {
     let machine = cluster.any_machine(rng);
     let millis = rng.below(120_000) as i64 - 60_000;
     cluster.note(format_args!("the clock of {machine} is off by {millis} ms"));
+    // All activities of the cluster share this counter.
     cluster.shared::<ClockShifts>().0.update(|it| it + 1);
     machine.skew.store(millis, Relaxed);
     sleep(duration(rng)).await;

@@ -1,5 +1,8 @@
-//! This part of the simulation's history checker models bucket settings. It checks that every state
-//! transition respects their quotas and expiry rules, whatever caused the transition.
+//! This part of the simulation's history checker models bucket settings.
+//!
+//! A `State` is the file store after one log entry, and a `Transition` is the change that an entry
+//! has made. Every transition must respect the quotas and expiry rules of the buckets, whatever
+//! caused it.
 
 use jangada_files::{BucketSettings, ExpiryRule, FeatureLevel};
 

@@ -1,5 +1,6 @@
 //! A [`Call`] is one operation of a simulated client, from its first attempt to its last response.
-//! Its methods check the outcome against the `History`.
+//! Its methods check the outcome against the `History`, which holds the state of the file store
+//! after each committed log entry.
 //!
 //! The *window* of a call consists of the store's state at its beginning and every state since. A
 //! *transition* is the change that one log entry makes. As soon as a call has ended, the simulated
@@ -7,7 +8,8 @@
 //!
 //! - `saw` for a read or a refusal, which must match a state in the window.
 //! - `changed` for an acknowledged write, which must match a transition in the window.
-//! - `may_change` for a write with an unknown outcome, and `may_change_many` for a tool.
+//! - `may_change` for a write with an unknown outcome.
+//! - `may_change_many` for a tool such as `sync`, which changes many files.
 //!
 //! The methods for writes record a *claim*: the transitions that the call may have caused. At the
 //! end of the run, each change in the log must be matched with a claim. So a call that claims no

@@ -7,14 +7,16 @@
 //! learns that it is committed. It is then applied to a [reference] store, which yields a timeline
 //! of plain [states](State).
 //!
-//! The log is not trusted beyond that. Each simulated client describes the effect that its call was
-//! meant to have, and the checker verifies these rules:
+//! The checker trusts the log only for that order. Each simulated client describes the effect that
+//! its call was meant to have. A *transition* is the step from one state to the next, and a call
+//! *claims* the transitions that match its description. The checker verifies these rules:
 //!
 //! - No two servers commit different entries at one index.
 //! - Each read and each refusal matches a state between the beginning and the end of its [`Call`].
 //! - Each acknowledged change is one [`Transition`] in that window, which no other call claims.
 //! - A change with an unknown outcome is at most one transition, at any later time.
-//! - Each change of a file or of settings is [claimed](claims) by a call, or is an expiry.
+//! - Each change of a file or of bucket settings is [claimed](claims) by a call, unless it is the
+//!   expiry of a file or a lock.
 //! - Each transition keeps to the quotas and the expiry rules of the [buckets].
 
 mod buckets;
@@ -56,8 +58,8 @@ struct Timeline {
     transitions: Vec<Rc<Transition>>,
     /// For each call that may have changed the store, the transitions that it may have caused.
     claims: Vec<Claim>,
-    /// For each server process, the last index that it may have learned from a snapshot, without
-    /// applying the entry.
+    /// For each server process, in the order of their starts, the log index up to which it may have
+    /// loaded a snapshot instead of applying the entries. See `was_skipped`.
     restored: Vec<u64>,
     /// A description of the first commit by a server that contradicted `log`, if any.
     divergence: Option<String>,
@@ -76,12 +78,13 @@ impl History {
     pub(crate) fn follow(&self, server: ServerId, events: &Recorder) {
         let process = self.0.borrow().restored.len();
         let committed = self.committed();
-        // Until the process applies an entry, its snapshot is unknown, so assume the newest
-        // possible one.
+        // The process starts from a snapshot, whose index is unknown until the process applies an
+        // entry. Until then, assume that the snapshot covers all that is committed.
         self.0.borrow_mut().restored.push(committed);
 
-        // Note each snapshot that the process installs later. The event of a repair has no index,
-        // so assume the newest possible snapshot in that case too.
+        // Note each snapshot that the process installs later. `Repaired` means that the process has
+        // fetched a lost chunk of its snapshot. That event has no index, so again assume that the
+        // snapshot covers all that is committed.
         let history = self.clone();
         events.watch(move |event| {
             let index = match event.kind {
@@ -175,7 +178,9 @@ impl History {
         self.0.borrow().split_after(index).1.to_vec()
     }
 
-    /// Returns whether some process may know the entry at `index` only from a snapshot.
+    /// Returns whether some process may know the entry at `index` only from a snapshot. Such a
+    /// process has never applied the entry, so it may refuse a watch or a read of the past that
+    /// needs the entry.
     pub(crate) fn was_skipped(&self, index: u64) -> bool {
         self.0.borrow().restored.iter().any(|last| index <= *last)
     }

@@ -26,10 +26,12 @@ pub(super) struct Reference {
 
 /// Returns the store that the servers and the reference begin with.
 ///
-/// If the parts of a multipart upload were sent with wrong offsets, the store has to hash them
-/// again. A production store does that for up to 64 MiB, and otherwise leaves the file without a
-/// hash. No simulation run can afford such large files, so the limit is lowered to 64 bytes, in
-/// order to test files without a hash.
+/// The store is configured so that some small files have no hash, a case that needs testing too.
+///
+/// A client sends each part of a multipart upload with its offset in the final file. If the offsets
+/// were wrong, the store has to hash the parts again. A production store does that for up to
+/// 64 MiB, and otherwise leaves the file without a hash. No simulation run can afford such large
+/// files, so the limit is lowered to 64 bytes.
 pub(crate) fn empty_store() -> FileStore {
     FileStore::default().with_max_rehash(64)
 }
@@ -81,6 +83,7 @@ impl Reference {
         // stays shared with the previous state if there are no such files.
         let mut files = Rc::clone(&self.state.files);
         for name in self.names_touched_at(index) {
+            // Ask only for the metadata (`limit: 0`). `file_of` then reads the content.
             let query = Query::Get { file: format!("/{name}"), span: Span::From(0), limit: 0 };
             let files = Rc::make_mut(&mut files);
             match Answer::decode(&self.store.query(&query.encode())) {
@@ -89,6 +92,8 @@ impl Reference {
             };
         }
 
+        // `keeps_time` is true for a command that only renews locks, reports their ages, or expires
+        // them.
         let after = State {
             is_expiry: keeps_time(command),
             expired_by: expiry_by_rules_of(command).map(|(date, _)| date),
@@ -119,6 +124,7 @@ impl Reference {
                 names.insert(from.to_string());
             }
         }
+        // The renewal of a lock is not among those changes, so find the lock's file by its UUID.
         for lock in self.store.touched_locks().filter_map(|(_, lock)| lock) {
             let renewed = self.state.files.iter().find(|(_, file)| file.uuid == lock.uuid);
             names.extend(renewed.map(|(name, _)| name.clone()));
@@ -130,6 +136,7 @@ impl Reference {
 /// Returns the state of a store that has applied the entry at `index`. The caller supplies the
 /// `files`, and the rest is read from the store.
 fn state_of(store: &FileStore, index: u64, files: Rc<BTreeMap<String, Rc<File>>>) -> State {
+    // The store returns the entry's changes with the latest first.
     let mut changes: Vec<_> = store.changes_since(index.saturating_sub(1)).cloned().collect();
     changes.reverse();
     State {

@@ -1,6 +1,13 @@
 //! This part of the simulation's history checker starts the history of a salvaged cluster. It
 //! checks that the salvaged data matches the old cluster's history, except for the losses that the
 //! salvage has reported.
+//!
+//! A *salvage* creates a new cluster from the snapshot and the log of one server. It reports in two
+//! parts: `Salvage` says where that snapshot and that log end, and `Corruption` says which data is
+//! missing or corrupted.
+//!
+//! A *history* holds the state of the file store after each log entry. Each change in it needs a
+//! `Claim`, which normally comes from the client's call that has caused the change.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -75,19 +82,22 @@ impl History {
     /// Checks that the salvaged state `kept` differs from this history only as `corruption`
     /// reports.
     fn explains(&self, kept: &State, salvage: &Salvage, corruption: &Corruption) -> Check {
-        // Choose the old state to compare with. If the salvaged log was committed up to its last
-        // entry, and no file or entry is lost, the result must be exactly the state at that entry.
-        // Otherwise, the entries after the snapshot may have had other effects than in the old
-        // cluster. Then use the state at the snapshot, and compare only the files that those
-        // entries have not changed.
+        // Choose the old state to compare with. There are two cases:
+        //
+        // - The old cluster has committed the whole salvaged log, and no file or entry is lost
+        //   (`is_exact`). Then `kept` must equal the old state at the last salvaged entry.
+        // - Otherwise, the entries after the snapshot may have had other effects than in the old
+        //   cluster. Then use the old state at the snapshot, and compare only the files that those
+        //   entries have not changed.
         let committed_term = self.0.borrow().log.get(&salvage.last.index.0).map(|entry| entry.term);
         let is_last_committed = committed_term == Some(salvage.last.term);
         let is_exact = is_last_committed && corruption.missing_files + corruption.lost_entries == 0;
         let index = if is_exact { salvage.last.index.0 } else { salvage.snapshot.index.0 };
         let expected = self.state_at(index);
 
-        // Ignore the hashes. The simulated servers rehash only very small multipart uploads,
-        // whereas a salvage uses the production limit, and so may give more files a hash.
+        // Compare the files without their hashes. A store leaves a multipart file without a hash if
+        // it would have to hash too many bytes again. That limit is very low on the simulated
+        // servers, whereas a salvage uses the production limit, and so may give more files a hash.
         let unhashed = |file: &File| File { hash: None, ..file.clone() };
         for name in expected.files.keys().chain(kept.files.keys()) {
             let before = expected.file(name);
@@ -102,8 +112,9 @@ impl History {
             );
         }
 
-        // Unless the salvage reports uncertainty, its count of missing files must be right, and the
-        // uploads and bucket settings must match.
+        // The remaining checks require that no entry is lost, and that each entry has had its
+        // original effect (`is_certain`). The reported number of missing files can be verified only
+        // if `expected` is the state at the last salvaged entry.
         let is_certain = corruption.uncertain_writes + corruption.lost_entries == 0;
         let missing = expected.files.keys().filter(|name| kept.file(name).is_none()).count() as u64;
         let can_count_missing = is_certain && index >= salvage.last.index.0;
@@ -114,6 +125,7 @@ impl History {
             corruption.missing_files
         );
 
+        // The multipart uploads and the bucket settings must be as in the old cluster.
         let must_match = is_exact && is_certain;
         let reports_lost_uploads = corruption.missing_uploads + corruption.missing_parts > 0;
         ensure!(
@@ -140,9 +152,10 @@ fn reports_difference(
 ) -> bool {
     let is_named =
         corruption.files.iter().chain(&corruption.uncertain_files).any(|it| it.as_str() == name);
-    // The salvage may have refused an entry that originally succeeded, because it depends
-    // on lost data. If it reports such refusals, accept a difference in any file that the
-    // old cluster did not have, or has changed after the snapshot.
+    // A salvage replays the entries after the snapshot. An entry that originally succeeded may be
+    // refused now, because it depends on lost data. Any file that the old cluster has changed or
+    // deleted after the snapshot may then differ. So if the report lists such refusals, accept a
+    // difference in a file that is absent from the old state, or is newer than the snapshot.
     let may_be_refused = !corruption.uncertain_refusals.is_empty()
         && before.is_none_or(|it| it.index > salvage.snapshot.index.0);
     is_named || may_be_refused
@@ -163,7 +176,8 @@ fn restore(storage: &dyn Storage) -> Result<Reference, RestoreError> {
     }
     store.set_chunk_store(Box::new(Chunks(chunks.iter().cloned().collect())));
 
-    // A piece of content can be skipped, because the store reads it from the copy on demand.
+    // `skip` accepts a chunk of file content without its bytes, because the store reads such a
+    // chunk from the copy on demand. Any other chunk has to be fed to the restore.
     let mut restore = store.restore();
     for (id, bytes) in chunks {
         let is_skipped = restore.skip(id)?;

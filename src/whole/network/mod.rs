@@ -41,7 +41,7 @@ struct State {
     links: Links,
     /// The last ID that was given to a process, a connection or a fault.
     last_id: u64,
-    /// The owner and the accept queue of each listening address.
+    /// For each listening address, the process that listens, and its accept queue.
     listeners: BTreeMap<SocketAddr, (Owner, mpsc::Sender<(Socket, SocketAddr)>)>,
     /// The connections that have at least one open end, by ID. End 0 has dialed, and end 1 has
     /// accepted.

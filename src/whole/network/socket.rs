@@ -28,6 +28,7 @@ pub(crate) struct Socket {
 
 /// The state of one end of a connection, including the bytes in flight towards it.
 pub(super) struct End {
+    /// The process that this end belongs to, and its host.
     pub(super) owner: Owner,
     pub(super) is_open: bool,
     /// The bytes that have not been read, each piece with the time of its arrival.
@@ -262,6 +263,7 @@ impl AsyncWrite for Socket {
                 let fails_at = if can_reset_arrive { own.ends_at } else { None };
                 ready!(own.writer.poll_until(fails_at, context));
             }
+            // If the other end's input has an end, this end has already shut down its output.
             if own.is_reset || other.ends_at.is_some() {
                 return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
             }

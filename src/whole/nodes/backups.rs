@@ -1,6 +1,10 @@
 //! The backup step of the simulation of embedded nodes. The nodes replicate a *ledger*, an
 //! append-only list of numbers. The simulated operator saves the ledger, either as a backup or as a
 //! restore point in the archive, and then restores it.
+//!
+//! The reply to each append has an *entry number*, which identifies the log entry of that append.
+//! A *founder* is an initial member. `eventually` retries an operation, and reports a violation of
+//! the named property if the operation keeps failing.
 
 use bytes::Bytes;
 use jangada_client::internal::api::{ARCHIVE, PointProgress};
@@ -30,7 +34,8 @@ impl<M: AnyLedger> Service<'_, M> {
         };
         let backup = eventually("tool_ends", save).await?;
 
-        // Append an entry after the backup. The restore must remove it.
+        // Append a value after the backup. The restore must remove it.
+        // `rng.seed()` is a random `u64`, so the value is not in the ledger yet.
         let later_value = rng.seed();
         let appended = target.client().propose(later_value).await;
         let (_, entry_number) = appended.map_err(command_failed)?;
@@ -70,7 +75,7 @@ impl<M: AnyLedger> Service<'_, M> {
     /// Asks node `id` to write a restore point, and returns the latest restore point as a backup.
     async fn archived(&self, id: u64) -> Result<Bytes, String> {
         let answer = self.ask(id, "POST", ARCHIVE, Bytes::new()).await?;
-        // The response has a ticket only while the restore point is still being written.
+        // The response has a `ticket` only while the restore point is still being written.
         let is_written = serde_json::from_slice::<PointProgress>(&answer)
             .is_ok_and(|progress| progress.ticket.is_none() && progress.status.error.is_none());
         if !is_written {

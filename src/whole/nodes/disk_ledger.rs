@@ -21,8 +21,8 @@ pub(super) struct DiskLedger {
     committed: Stored,
 }
 
-/// A value, and the number of the entry that appended it. No query returns the number, so only an
-/// audit of the database can notice that the number is corrupted.
+/// A value, and the number of the log entry that appended it. No query returns the number. So if it
+/// is corrupted, no client notices, and only the node's own audit of its database can.
 pub(super) type Row = (u64, u64);
 
 /// The content of the database file.
@@ -36,9 +36,10 @@ impl DiskLedger {
     /// Corrupts the first row of the database in the directory of a stopped node. Returns the
     /// corrupted row.
     pub(super) fn corrupt(folder: &Path) -> DiskResult<Row> {
-        // The database is normally in `state/`. While a new build recomputes it from the log, the
-        // old database is kept in `previous/`. A node that has stopped at that stage restarts from
-        // `previous/`, so that is the copy to corrupt.
+        // The database is normally in `state/`. When a node starts with a new build of its program,
+        // it recomputes the database from the log, and meanwhile keeps the old one in `previous/`.
+        // A node that has stopped at that stage restarts from `previous/`, so that is the copy to
+        // corrupt.
         let name = if folder.join("previous").try_exists()? { "previous" } else { "state" };
         let Self { file, mut committed, .. } = Self::open(&folder.join(name))?;
         let (_, entry_number) = committed.rows.first_mut().ok_or("the database is empty")?;

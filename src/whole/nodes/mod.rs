@@ -79,8 +79,9 @@ impl Service<'_, OnDisk<DiskLedger>> {
             return Ok(());
         }
 
-        // A node whose state differs from that of the other nodes does not stop if they run a later
-        // build. So first restart all nodes with the same build.
+        // A node detects the corruption because its state differs from that of the other nodes. But
+        // such a node does not stop if the others run a later build of the program. So first
+        // restart all nodes with the same build.
         self.restart(self.founders(), rng).await?;
         self.read_everywhere().await?;
 
@@ -91,6 +92,7 @@ impl Service<'_, OnDisk<DiskLedger>> {
         program.start(self.cluster, &self.network, rng).await?;
 
         let node = program.node().expect("invariant: it was just started");
+        // `failure` is the node's error message, or `Err` if the node has not failed in time.
         let failure = timeout(DETECTION_TIME, node.failed()).await.map(|it| it.to_string());
         // If the database was behind the node's snapshot, the node has rebuilt it from the
         // snapshot, and no corruption is left to detect.
@@ -103,6 +105,7 @@ impl Service<'_, OnDisk<DiskLedger>> {
         let is_detected = failure.as_ref().is_ok_and(|it| it.contains("the records of `ledger`"));
         ensure!(is_detected, "divergence_is_detected", "node {} ends with {failure:?}", program.id);
         self.cluster.count("corrupted databases");
+        // `stop` returns the node's failure as a violation, but here that failure is expected.
         _ = program.stop(Signal::Kill).await;
         self.read_everywhere().await.map(drop)
     }
@@ -128,6 +131,8 @@ impl<'a, M: AnyLedger> Service<'a, M> {
         Ok(())
     }
 
+    /// Bootstraps a cluster of one or three initial members. The spare program is installed, but
+    /// not started.
     async fn start(cluster: &'a Cluster, rng: &mut Rng) -> Check<Self> {
         let founders = *rng.pick(&[1, 3, 3]);
         let bucket = Arc::default();
@@ -266,6 +271,7 @@ impl<'a, M: AnyLedger> Service<'a, M> {
                 sleep(rng.millis(0..200)).await;
             }
             program.stop(signal).await?;
+            // This text file stands in for the executable, so another text is another build.
             program.drive.write_text(Drive::PROGRAM, &build);
         }
         for program in programs {

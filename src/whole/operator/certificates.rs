@@ -2,6 +2,10 @@
 //! order, and forgets to copy some files. No two servers may ever refuse each other's certificates,
 //! whichever of them restart meanwhile.
 //!
+//! A rotation replaces the certificate authority (CA) in three steps. `begin` creates a new CA, and
+//! makes the servers trust both CAs. `switch` reissues all certificates with the new CA. `finish`
+//! ends the trust in the old CA.
+//!
 //! TLS traffic is not deterministic, so the simulated servers do not use TLS. Instead, this module
 //! keeps a set of certificates for each host, in a temporary directory, and treats them as the
 //! host's server would. It loads them when the server process starts, reloads them with the
@@ -106,9 +110,10 @@ fn run_command(
     hosts: &[HostCertificates],
     rng: &mut Rng,
 ) -> Result<Vec<PathBuf>> {
-    // The last two steps of a rotation first ask each server which CAs it trusts, and which CA has
-    // issued its certificate. A server that is down is listed with neither, so that the step is
-    // refused. This models an operator who heeds the warning about an unreachable server.
+    // `switch` and `finish` first ask each server which CAs it trusts, and which CA has issued its
+    // certificate. This closure supplies the answers, as *marks*: short fingerprints of the CAs.
+    // A server that is down gets no marks, so that the step is refused. This models an operator who
+    // heeds the warning about an unreachable server.
     let servers = || {
         Ok(Vec::from_iter(hosts.iter().map(|host| {
             let marks = host.running.as_ref().map(|(_, tls)| tls.authority_marks());
@@ -117,6 +122,8 @@ fn run_command(
         })))
     };
 
+    // `Holdings` is the CA with the certificates in its directory. The arguments of `renew` mean:
+    // renew all certificates, add no host names, and half of the time replace the private keys.
     let mut holdings = Holdings::open(home)?;
     let validity = Validity::default();
     let (command, written) = match rng.below(4) {

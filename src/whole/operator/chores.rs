@@ -39,6 +39,7 @@ pub(crate) async fn monitor(cluster: &Cluster, rng: &mut Rng) -> Check {
     note(cluster, "upgrade", &client.level().await.map(|it| it.level))?;
 
     let server = cluster.any_machine(rng);
+    // Ask about the last committed entry, or about one of the next two.
     let index = cluster.history.committed() + rng.below(3);
     for question in
         ["no-leader", &format!("{server} lost leadership"), &format!("{index} is not committed")]
@@ -133,7 +134,8 @@ pub(crate) async fn lower_limits(cluster: &Cluster, rng: &mut Rng) -> Check {
     let client = admin_client(cluster, rng);
     let Ok(current) = client.limits().await else { return Ok(()) };
     // Another instance of this activity may have lowered the current limits. So all instances
-    // restore the limits that the first one has found.
+    // restore the limits that the first one has found. `shared` returns the one `UsualLimits` of
+    // this cluster, in which the first instance stores them.
     let usual = *cluster.shared::<UsualLimits>().0.get_or_init(|| current);
 
     let mut low = NewLimits::default();

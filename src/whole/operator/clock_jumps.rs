@@ -4,6 +4,9 @@
 //! The activity has a cluster of its own, usually of one server. In the main cluster, such clocks
 //! would make every S3 signature invalid. The *true time* is what a correct clock would show.
 //!
+//! To protect its files, a server records its clock's readings in the file `clocks`. When the clock
+//! jumps, the server does not count the jump towards the age of any file.
+//!
 //! The activity runs in phases. Each phase sets the clock of one server or of all, either while
 //! the servers run or during a restart. It then writes files and begins uploads, none of which may
 //! be deleted before its lifetime has passed in true time.
@@ -55,8 +58,9 @@ struct Trial {
     shift: i64,
     /// The true time at which the witness expires. Files always expire at a midnight.
     midnight: i64,
-    /// By how many days the clock was wrong at the first start. The servers cannot detect that
-    /// error, because they have no earlier reading.
+    /// By how many days the clock was wrong at the first start: positive if it was ahead, and
+    /// negative if it was behind. The servers cannot detect that error, because they have no
+    /// earlier reading.
     first_error: i64,
     /// The names of files and uploads, each with the true time before which it must exist.
     written: Vec<(String, i64)>,
@@ -64,8 +68,9 @@ struct Trial {
 
 /// Runs the activity, beside the simulation's `main` cluster.
 pub(crate) async fn jump_clocks(main: &Cluster, rng: &mut Rng) -> Check {
-    // The clock may be wrong from the first start. If it is ahead, `check_witness_expires` writes
-    // the witness later, once the clocks are correct.
+    // The clock may be wrong from the first start, and the servers then believe it. If it is ahead,
+    // they would delete the witness at once. In that case `check_witness_expires` writes the
+    // witness later, once the clocks are correct.
     let mut trial = Trial::found(main, rng)?;
     trial.first_error = if rng.chance(0.3) { random_error(rng) } else { 0 };
     trial.set_clocks(trial.first_error, rng);
@@ -77,7 +82,8 @@ pub(crate) async fn jump_clocks(main: &Cluster, rng: &mut Rng) -> Check {
     // Each later phase sets the clocks, with or without a restart.
     let mut error = trial.first_error;
     for phase in 1..=rng.range(2..6) {
-        // Usually change the clock error. Otherwise it stays, and so may last for several restarts.
+        // Usually correct the clocks, or draw a new error. Otherwise the error stays, and so may
+        // last for several restarts.
         if rng.chance(0.75) {
             error = if error != 0 && rng.chance(0.6) { 0 } else { random_error(rng) };
         }
@@ -119,9 +125,13 @@ impl Trial {
         setup.founders = (1..=*rng.pick(&[1, 1, 1, 2, 3, 3])).map(ServerId).collect();
         setup.init_level = None;
         setup.has_archive = false;
+        // The new cluster has a network of its own, and shares only the trace and the event counts
+        // with `main`.
         let cluster = main.unrelated(setup, no_archive, rng);
         found(&cluster, rng)?;
 
+        // Take the midnight after the next, and choose `shift` so that the true time, `now +
+        // shift`, is 60 seconds before it.
         let now = cluster.wall_clock().as_secs().cast_signed();
         let midnight = (now / DAY + 2) * DAY;
         let shift = midnight - 60 - now;
@@ -181,11 +191,13 @@ impl Trial {
         let absent = self.cluster.any_machine(rng);
         let downtime = absent.stop(Signal::Terminate).await;
         if rng.chance(0.5) {
+            // `rejoin` deletes the data directory, and runs `jangada join`.
             absent.rejoin(&self.cluster).await;
         }
 
-        // Write one file before the jump and one after it. The clocks go from behind to correct, or
-        // from correct to ahead. The absent server sees only the second setting.
+        // Write one file before the jump and one after it. Whatever the sign of `error`, the jump
+        // goes forward: with -10, from 10 days behind to correct, and with 10, from correct to 10
+        // days ahead. The absent server sees only the second setting.
         let error = random_error(rng);
         for (number, days) in [error.min(0), error.max(0)].into_iter().enumerate() {
             self.set_clocks_of(None, days);
@@ -217,8 +229,9 @@ impl Trial {
         if phase == 0 || rng.chance(0.7) {
             let lifetime = i64::from(RULE_DAYS) * DAY;
             self.put(&format!("{BUCKET}/file-{phase}"), None, lifetime).await?;
-            // Also write a file whose modification time the client supplies, as `sync` does. If the
-            // clock was ahead from the first start, such a file is allowed to expire early.
+            // Also write a file whose modification time the client supplies, as `sync` does. Leave
+            // it out if the clock was ahead from the first start. The servers believe that clock,
+            // so the file would look old to them, and would be allowed to expire early.
             if self.first_error <= 0 {
                 let modified = Some(self.true_time());
                 self.put(&format!("{BUCKET}/synced-{phase}"), modified, lifetime).await?;
@@ -282,8 +295,9 @@ impl Trial {
 
     /// Writes the witness, backdated so that the bucket's rule expires it at `self.midnight`.
     async fn write_witness(&mut self) -> Check {
-        // A file expires at the first midnight after it reaches the rule's age. The witness reaches
-        // that age at the preceding noon.
+        // A file expires at the first midnight after it reaches the rule's age of two days. For
+        // example, to expire when Thursday begins, the witness is dated Monday noon, and is two
+        // days old on Wednesday noon.
         let modified = self.midnight - i64::from(RULE_DAYS) * DAY - DAY / 2;
         self.put(WITNESS, Some(modified), self.midnight - self.true_time()).await
     }
@@ -304,8 +318,10 @@ impl Trial {
         Ok(())
     }
 
-    /// Checks that the witness expires without an operator's help. If the clock was behind at the
-    /// first start, expiry takes days, so it is enough that `doctor` reports the delay.
+    /// Checks that the witness expires without an operator's help.
+    ///
+    /// If the clock was behind at the first start, its correction looks like a jump forward. The
+    /// servers then postpone the expiry for days, so it is enough that `doctor` reports the delay.
     async fn check_witness_expires(&mut self) -> Check {
         if self.first_error > 0 {
             sleep(SWEEP_TIME).await;
@@ -317,7 +333,8 @@ impl Trial {
         }
 
         // A server cannot tell downtime from a clock jump, so downtime does not count towards a
-        // file's age. The witness may thus expire late: trigger sweeps until it is gone.
+        // file's age. The witness may thus expire late. Each `set_rule` triggers a sweep, so repeat
+        // it until the witness is gone.
         for _ in 0..50 {
             self.set_rule().await?;
             sleep(SWEEP_TIME).await;

@@ -1,6 +1,9 @@
 //! Simulates the loss of more disks than a cluster tolerates. The operator then creates a new
 //! cluster with one of the manual's disaster recovery procedures. Each disaster takes the `old`
 //! cluster, and returns the new one, on which the simulation continues.
+//!
+//! The new cluster is created in three steps: `successor` prepares it on the old cluster's network,
+//! `found` bootstraps its initial members, and `heal` waits until they are healthy.
 
 use jangada_client::{AccessKey, Error, KeyRequest};
 use jangada_files::{Attributes, FeatureLevel};
@@ -23,6 +26,8 @@ pub(super) const STAYS: &str = "access_stays_revoked";
 
 /// Takes a backup, loses all machines, and restores the backup into a new cluster.
 pub(crate) async fn restore_anew(old: &Cluster, rng: &mut Rng) -> Check<Cluster> {
+    // If the cluster has an archive, first run a lesser incident, from which it recovers: all hosts
+    // start once without their data volumes.
     start_without_volumes(old, rng).await?;
 
     // The backup includes a token and an access key, if the cluster can create them.
@@ -46,7 +51,8 @@ pub(crate) async fn restore_anew(old: &Cluster, rng: &mut Rng) -> Check<Cluster>
     heal(&new, rng).await?;
     tools::restore_into(&new, rng, &backup).await?;
 
-    // The old token must work only after the credentials have been restored, too.
+    // Every server must refuse the old token (401) until the credentials have been restored too,
+    // and then accept it (200). This needs the feature level `BUCKET_SETTINGS`.
     if let Some(token) = token
         && has_level(&new.setup, FeatureLevel::BUCKET_SETTINGS)
     {
@@ -54,7 +60,8 @@ pub(crate) async fn restore_anew(old: &Cluster, rng: &mut Rng) -> Check<Cluster>
         tools::restore_credentials(&new, rng, &backup).await?;
         all_answer(&new, &token, 200).await?;
 
-        // Restoring the credentials again must not undo a revocation.
+        // Revoke the credentials, and restore them again, which must not undo the revocation. For
+        // the access key, this is checked only from the feature level `RECOVERY` on.
         let key = if has_level(&new.setup, FeatureLevel::RECOVERY) { key } else { None };
         revoke(&new, rng, key.as_ref())
             .await
@@ -78,11 +85,17 @@ async fn revoke(cluster: &Cluster, rng: &mut Rng, key: Option<&AccessKey>) -> Re
     Ok(())
 }
 
-/// Bootstraps a cluster twice. The servers that joined later are partitioned away. All initial
-/// members then lose their disks, and start again with the same settings. When the partition ends,
-/// the two clusters meet. Each cluster is checked against its own history, which reveals any mixing
-/// of their logs.
+/// Bootstraps a second cluster with the identity of `old`, and checks that the two stay apart.
+///
+/// 1. One or two more servers join `old`, and are then partitioned away.
+/// 2. All initial members lose their disks, and start again with the same settings. They bootstrap
+///    the second cluster.
+/// 3. The partition ends, and the two clusters meet.
+///
+/// Each cluster has a *history*, the simulation's record of its committed log. Checking each
+/// cluster against its own history reveals any mixing of their logs.
 pub(crate) async fn bootstrap_again(old: &Cluster, rng: &mut Rng) -> Check<Cluster> {
+    // Only a bootstrap ID can tell the two clusters apart. Without one, run another disaster.
     if !has_bootstrap_id(&old.setup) {
         return restore_anew(old, rng).await;
     }

@@ -51,12 +51,15 @@ pub(crate) async fn start_without_volumes(old: &Cluster, rng: &mut Rng) -> Check
     archive_now(old, rng).await?;
     sleep(LISTING_DELAY).await;
 
-    // Without a bootstrap ID, the empty cluster would mistake the archive's series for its own.
+    // Without a bootstrap ID, the empty cluster would take the old cluster's restore points for its
+    // own, and could not notice that its data is missing. So skip the rest.
     if !has_bootstrap_id(&old.setup) {
         return Ok(());
     }
 
-    // Cut the power, and start the same servers on empty disks.
+    // Cut the power, and start the same servers on empty disks. The old servers stay down while
+    // `downtimes` exists. The simulation models the empty servers as a second cluster with the same
+    // settings and addresses, which `found` bootstraps on new drives.
     let mut downtimes = Vec::new();
     for machine in old.machines() {
         downtimes.push(machine.stop(Signal::PowerOff).await);
@@ -153,7 +156,8 @@ async fn try_to_use(empty: &Cluster, rng: &mut Rng, has_revocations: bool) -> Ch
     Ok(())
 }
 
-/// Waits until the empty cluster is ready for a restore, and `doctor` reports the missing data.
+/// Waits until the empty cluster is healthy, and so ready for a restore, and until `doctor` reports
+/// the missing data.
 async fn wait_for_missing_data_finding(empty: &Cluster, rng: &mut Rng) -> Check {
     let client = admin_client(empty, rng);
     eventually(PROPERTY, async || {

@@ -1,5 +1,9 @@
 //! The simulated operator's membership changes: adding, replacing and removing servers, and
 //! bringing back a server that has lost its disk.
+//!
+//! A *machine* is a simulated host with one server. To keep committed data safe, only one machine
+//! of each cluster may lose its data, the *expendable* one. The function `expendable` returns it,
+//! or `None` if the cluster could not survive that loss now.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -28,6 +32,7 @@ struct ChangeLock(Mutex<()>);
 
 /// Adds, removes or replaces one server. A cluster that has three voters never gets fewer.
 pub(crate) async fn change(cluster: &Cluster, rng: &mut Rng) -> Check {
+    // `shared` returns the one value of this type that all activities of the cluster use.
     let lock = cluster.shared::<ChangeLock>();
     let _guard = lock.0.lock().await;
     let machines = cluster.machines();
@@ -137,6 +142,8 @@ async fn set_up(cluster: &Cluster, rng: &mut Rng) -> Rc<Machine> {
     let machine = Machine::add(cluster, ServerId(last + 1), drive, DATA, rng);
     let peers: Vec<_> = cluster.machines().iter().map(|it| it.id).collect();
     cluster.setup.install(&machine.drive, machine.id, DATA, &peers);
+    // `rejoin` runs `jangada join`, which creates the data directory. That is required in a cluster
+    // made by `jangada init`. A server that has the setting `founders` can do without it.
     if cluster.setup.init_level.is_some() || rng.chance(0.5) {
         machine.rejoin(cluster).await;
     }
@@ -157,15 +164,16 @@ async fn carry_out(
         let status = client.status().await.map_err(|error| error.to_string())?;
         let is_committed = !status.changing && status.commit_index >= status.configuration_index;
         // A deposed leader may still consider itself the leader, and show the members from before
-        // the last change. So also require that at most one running machine is not a voter.
+        // the last change. In a current status, every running machine is a voter, except perhaps
+        // the one that is being added or removed. So require that too.
         let is_current = status.leader == Some(status.id)
             && voters(&status).len() + 1 >= cluster.machines().len();
         if is_done(&status) && is_committed && is_current {
             return Ok(());
         }
 
-        // Request the change. The precondition `expected` keeps a delayed request from undoing a
-        // later change.
+        // Request the change. With `expected`, it applies only if the membership is still the one
+        // in `status`, so a delayed request cannot undo a later change.
         let change = ChangeMembers { expected: Some(status.configuration_index), ..change.clone() };
         // Even after a success, return an error, so that the next attempt checks the status.
         Err(format!("{change:?} gives {:?} at {status:?}", client.change_members(&change).await))
@@ -180,6 +188,7 @@ pub(crate) async fn delete_data(cluster: &Cluster, rng: &mut Rng) -> Check {
     let _downtime = machine.prevent_starts();
     cluster.note(format_args!("the data directory of {machine} is deleted"));
     cluster.count("data directories deleted");
+    // While `is_deleted` is set, it is no violation if the server exits with an error.
     machine.is_deleted.set(true);
     machine.drive.wipe(machine.data);
 
@@ -189,7 +198,8 @@ pub(crate) async fn delete_data(cluster: &Cluster, rng: &mut Rng) -> Check {
     while machine.process().is_some() {
         ensure!(running < 3 * NOTICE_WITHIN, "loss_is_noticed", "{machine} runs without its data");
         sleep(POLL_INTERVAL).await;
-        // A server that has noticed the loss waits for its disk before it exits.
+        // A paused server cannot exit. A slow disk delays the exit too, because a server that has
+        // noticed the loss first waits for its disk.
         if !machine.is_paused() && !machine.drive.is_slow() {
             running += POLL_INTERVAL;
         }
@@ -212,8 +222,8 @@ pub(crate) async fn wipe_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
     machine.drive.wipe(machine.data);
     machine.is_corrupted.set(false);
 
-    // Sometimes repeat the initial setup. A sole initial member must always join instead: it would
-    // bootstrap a second cluster, which is a separate disaster.
+    // Sometimes repeat the initial setup. A sole initial member must always join instead. With its
+    // initial setup, it would bootstrap a second cluster, a disaster that is simulated separately.
     let is_sole_founder = setup.founders == [machine.id];
     if !is_sole_founder && rng.chance(0.7) {
         // A server that bootstraps from its settings needs no command. Otherwise run `jangada

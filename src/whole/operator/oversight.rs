@@ -71,8 +71,9 @@ pub(crate) async fn inspect(cluster: &Cluster, rng: &mut Rng) -> Check {
     sleep(rng.millis(0..5000)).await;
     let client = admin_client(cluster, rng);
 
-    // The findings that are named here need a fault that has happened in this run, or must never
-    // appear at all. Any other finding is accepted.
+    // `doctor` must not report a problem that does not exist. The first two findings below each
+    // need a matching fault earlier in this run. The next four must never appear. Any other finding
+    // is accepted.
     let findings = client.diagnose().await;
     note(cluster, "doctor", &findings)?;
     for finding in findings.into_iter().flatten() {
@@ -88,7 +89,8 @@ pub(crate) async fn inspect(cluster: &Cluster, rng: &mut Rng) -> Check {
     }
 
     // The total and the sizes of all subfolders must match a single state that the store had during
-    // the call.
+    // the call, which `call.saw` checks. The arguments of `folder_size` ask for the whole store
+    // (`""`), and for the first page of its subfolders (`Some("")`).
     let call = cluster.history.begin("du");
     if let Ok(size) = client.folder_size("", Some(""), Consistency::Linearizable).await {
         call.saw(&size, |state| {
@@ -116,8 +118,8 @@ fn measure(state: &State, prefix: &str) -> (u64, u64) {
     (file_count, bytes)
 }
 
-/// Checks that a server's audit log has every change up to the last one that it lists, except in
-/// the gaps that it reports.
+/// Checks that a server's audit log omits no committed change. The audit log may lag behind, so
+/// the check ends at its last change. It may also have gaps, provided that it reports them.
 fn check_audit_log(cluster: &Cluster, machine: &Machine) -> Check {
     // Parse the audit log. Each line is a change, or reports a range of log indexes that is
     // missing.

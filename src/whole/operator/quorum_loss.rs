@@ -3,8 +3,9 @@
 //! on a disk or in the archive. It must not grant any access that this data shows to be revoked.
 //!
 //! The activity has a cluster of its own. The *survivors*, the servers that keep their disks, stop
-//! one by one between a few changes, and the archive is written only on request. So each survivor
-//! and the archive hold a different prefix of the changes.
+//! one by one while clients make a few changes, and the archive is written only on request. So the
+//! survivors and the archive each hold the changes up to a different moment, and `doctor` has to
+//! find out which of them has the newest data.
 
 use std::path::Path;
 use std::rc::Rc;
@@ -106,6 +107,8 @@ pub(crate) async fn lose_quorum(main: &Cluster, rng: &mut Rng) -> Check {
     Ok(())
 }
 
+/// Returns the object store for a server's archive. `lasting` returns one value that a cluster
+/// shares with its successors, so the recovered cluster finds the archive of the old one.
 fn open_archive(cluster: &Cluster, _: &mut Rng) -> Arc<dyn Bucket> {
     cluster.lasting::<ObjectStore>().0.clone()
 }
@@ -121,6 +124,8 @@ impl Trial {
         setup.has_replicas_file = false;
         setup.has_archive = survivor_count == 0 || rng.chance(0.7);
         setup.archives_rarely = true;
+        // This cluster has a network of its own, and shares only the trace and the event counts
+        // with `main`.
         let old = main.unrelated(setup, open_archive, rng);
         found(&old, rng)?;
         heal(&old, rng).await?;
@@ -156,6 +161,7 @@ impl Trial {
             self.old.note(format_args!("before the disaster: {event:?}"));
             self.perform(event, rng).await?;
             done.push(event);
+            // A restore point, or the disk of a stopped survivor, preserves all events so far.
             if matches!(event, Event::Archive | Event::StopSurvivor) {
                 self.survived.clone_from(&done);
             }
@@ -201,6 +207,7 @@ impl Trial {
         }
 
         self.old.healed.set(false);
+        // `rejoin` deletes the data directory, and runs `jangada join`.
         for machine in &lost {
             machine.rejoin(&self.old).await;
         }
@@ -213,6 +220,7 @@ impl Trial {
     async fn recover(&mut self, rng: &mut Rng) -> Check<Cluster> {
         let mut advice = self.ask_doctor(rng).await?;
         if matches!(advice, Advice::StartTheOthers) {
+            // Dropping the guards starts the remaining survivors.
             self.downtimes.clear();
             advice = self.ask_doctor(rng).await?;
         }
@@ -360,6 +368,7 @@ async fn resolve_findings(cluster: &Cluster, rng: &mut Rng) -> Check {
                 restore(cluster, &client, &point).await?;
                 cluster.count("restores after a salvage");
             }
+            // This finding warns that revocations may have been lost. It is only dismissed.
             ("access_may_be_back", _) => {}
             _ => return Err(failed(format!("after the recovery, `doctor` finds {finding:?}"))),
         }
@@ -409,6 +418,8 @@ fn reader(name: &str) -> KeyRequest {
     key
 }
 
+/// Returns the change that lets anyone read a bucket's files under these prefixes. The empty prefix
+/// makes the whole bucket public, and an empty list makes it private.
 fn public_prefixes(prefixes: &[&str]) -> BucketChange {
     let mut change = BucketChange::default();
     change.public_read = Some(prefixes.iter().map(ToString::to_string).collect());

@@ -34,6 +34,7 @@ const FROM_ROTTEN: &str = "/var/lib/salvaged-later";
 
 /// Runs the disaster on the cluster `old`, and returns the salvaged cluster.
 pub(crate) async fn salvage(old: &Cluster, rng: &mut Rng) -> Check<Cluster> {
+    // Choose the survivor among the machines that no earlier fault has left corrupted.
     let machines: Vec<_> =
         old.machines().into_iter().filter(|it| !it.is_unreliable.get()).collect();
     let survivor = rng.pick(&machines);
@@ -55,9 +56,11 @@ pub(crate) async fn salvage(old: &Cluster, rng: &mut Rng) -> Check<Cluster> {
     };
 
     let new = start_salvaged(old, survivor, data, &salvage, &corruption, rng).await?;
+    // There is a remedy if the salvage has reported corrupted files or uploads.
     if corruption_remedy(&corruption).is_some() {
         remove_corrupted(&new, rng, &corruption).await?;
-        // Record that the states before this index contain corrupted files of unknown content.
+        // Tell the simulated clients of the new cluster not to read at an earlier log index. The
+        // store had corrupted files then, whose content the checks do not know.
         new.shared::<CorruptedBefore>().0.set(new.history.committed());
     }
     members::add(&new, rng).await?;
@@ -107,6 +110,7 @@ fn salvage_sound(survivor: &Machine, uuid: Uuid, rng: &mut Rng) -> Check<(Salvag
     let drive = &survivor.drive;
     let to = Path::new(FROM_SOUND);
     if rng.chance(0.3) {
+        // Let the power fail within the next 80 operations of the disk.
         drive.fail_after(rng.below(80));
         _ = drive.salvage(survivor.data, to, uuid);
         drive.crash();
@@ -164,6 +168,7 @@ async fn remove_corrupted(cluster: &Cluster, rng: &mut Rng, corruption: &Corrupt
     for name in &corruption.files {
         match client.delete(name.as_str(), Precondition::Always).await {
             Ok(_) => cluster.count("damaged files deleted"),
+            // The file may have expired since the salvage, and then there is nothing to delete.
             Err(_) if cluster.history.has_expired(name.as_str()) => {
                 cluster.count("damaged files expired");
             }

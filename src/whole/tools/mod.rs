@@ -87,6 +87,7 @@ impl<'a> Run<'a> {
         if outcome.is_none() {
             self.note("killed");
             self.cluster.count("tools killed");
+            // A run that was not interrupted on purpose must end in time if there are no faults.
             let is_stuck = self.is_healed && *killed_after == TIMEOUT;
             ensure!(!is_stuck, "tool_ends", "`{command}` has not ended in a healthy cluster");
         }

@@ -6,6 +6,10 @@
 //!
 //! The checks compare the report with the cluster's *history*, which holds the `State` of the file
 //! store after each committed change.
+//!
+//! A `Run` is one run of the tool, which the simulation may pause or kill. `Run::excuse` accepts an
+//! error of the tool if faults or other clients can explain it. `Run::unexplained` turns an error
+//! into a violation.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -73,8 +77,9 @@ pub(crate) async fn restore_into(cluster: &Cluster, rng: &mut Rng, saved: &Saved
     let keeps_all = keeps_attributes(&state);
     let expected_names = saved.files.keys().filter(|name| keeps_all || FileName::new(name).is_ok());
 
-    // The restored expiry rules may have deleted some files already, so include the states just
-    // before each expiry.
+    // Collect the restored files. The backup's expiry rules were restored too, and may have deleted
+    // some of those files already. So also take the files from the state just before each log entry
+    // that has applied the rules.
     let states = cluster.history.states_since(0);
     let before_expiry =
         states.windows(2).filter(|pair| pair[1].expired_by.is_some()).map(|pair| &pair[0]);
@@ -141,6 +146,7 @@ async fn plan_credentials(cluster: &Cluster, rng: &mut Rng, saved: &Saved) -> Ch
     }
 
     let before = run.client.tokens().await.map_err(failed)?;
+    // `carry_out` runs the planned restore for real.
     let is_refused = run.client.carry_out(plan, |_, _| {}).await.is_err();
     let after = run.client.tokens().await.map_err(failed)?;
     ensure!(is_refused && before == after, PLAN_AGREES, "{before:?} have become {after:?}");
@@ -170,11 +176,13 @@ impl Restore<'_> {
 
         let call = cluster.history.begin(run.command.clone());
         let outcome = run.wait_for(run.client.restore_from(&source, replace, |_, _| {})).await?;
+        // These are all states that the store had during the run, beginning with the one before it.
         let states = call.states();
         let report = match outcome.transpose() {
             Ok(report) => report,
-            // A restore that ends with an error has stored nothing, so it may account for no
-            // change. For a conflict, the store must have had a conflicting file during the run.
+            // A restore that ends with an error must have stored nothing. So the history is told of
+            // no change, and would report one as a violation. For a conflict, `call.saw` also
+            // checks that the store had a conflicting file during the run.
             Err(error @ Error::Conflict(_)) if !replace => {
                 run.note(&error);
                 return call.saw(error, |state| self.conflicts_with(state)).map(|()| None);
@@ -221,6 +229,7 @@ impl Restore<'_> {
                 None if !report.failed.is_empty() && !report.configured_buckets.contains(&name) => {
                 }
                 None => {
+                    // Compare only what the settings mean, and not how an S3 client phrased them.
                     saved.s3_wording.clear();
                     // The saved settings may be just the defaults, as after a bucket was made
                     // private again. Without `--replace`, there is then nothing to restore.
@@ -250,7 +259,8 @@ impl Restore<'_> {
             self.cluster.count("files restored");
         }
 
-        // The report must account for every saved file.
+        // The report must account for every saved file. A file is `present` if the store already
+        // had it with the same content. A *marker* is an empty file that stands for a folder.
         let counted = stored + present + failed.len() + not_tried + skipped_markers.len();
         let all = self.saved.files.len();
         ensure!(counted == all, BRINGS_ALL_BACK, "{all} files were saved: {report:?}");
@@ -261,6 +271,7 @@ impl Restore<'_> {
         for (name, saved) in &self.saved.files {
             let mut versions = states.iter().filter_map(|state| state.file(name));
             let is_corrupted = self.corrupted.as_ref().is_some_and(|hash| *hash == hash_of(saved));
+            // `FileName::new` accepts only the names that the lowest feature level allows.
             let name_needs_upgrade = !keeps_attributes(&states[0]) && FileName::new(name).is_err();
             let failure = failed.iter().find(|failure| failure.name == *name);
             match failure.map(|FailedFile { error, .. }| error) {

@@ -1,6 +1,10 @@
 //! These activities of the whole-server simulation make disks slow, fill them, and corrupt their
 //! data. At the end of a run, `upkeep.rs` checks that the servers manage their disks as the manual
 //! promises.
+//!
+//! A *machine* is a simulated host with one server. To keep committed data safe, faults may corrupt
+//! only one machine of each cluster, the *expendable* one. The function `expendable` returns it, or
+//! `None` if the cluster could not survive the loss of its data now.
 
 mod upkeep;
 
@@ -37,6 +41,7 @@ pub(crate) async fn slow_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
     sleep(time).await;
     for machine in &machines {
         machine.drive.set_latency(Drive::LATENCY);
+        // Complete any write that is still waiting out the high latency.
         machine.drive.finish_batch();
     }
     Ok(())
@@ -45,15 +50,17 @@ pub(crate) async fn slow_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
 /// Simulates another program that takes all or nearly all free space of some disks, and gives it
 /// back later.
 pub(crate) async fn fill_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
+    // `shared` returns the one value of this type that all activities of the cluster use.
     let shortage = cluster.shared::<Shortage>();
     let Ok(_guard) = shortage.0.try_lock() else { return Ok(()) };
 
     let machines = one_or_all(cluster, rng);
     for machine in &machines {
-        // The bound is exclusive, so half of the disks have no free space at all.
+        // `below(1)` is always 0, so half of the disks have no free space at all.
         let bound = *rng.pick(&[1, 1, 256 << 10, 4 << 20]);
         let free = rng.below(bound);
         cluster.note(format_args!("the disk of {machine} has {free} bytes free"));
+        // While `is_full` is set, it is no violation if the machine's server fails.
         machine.is_full.set(true);
         machine.drive.set_free(free);
     }
@@ -86,7 +93,8 @@ pub(crate) async fn fill_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
 pub(crate) async fn corrupt_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
     let Some(machine) = expendable(cluster, rng).await else { return Ok(()) };
     rot(cluster, rng, &machine);
-    // Sometimes restart the server, because it reads all of its log only when it starts.
+    // Sometimes kill the server, which its machine then restarts. A server reads all of its log
+    // only when it starts.
     if rng.chance(0.5) {
         sleep(duration(rng)).await;
         machine.stop(Signal::Kill).await;
@@ -105,7 +113,8 @@ pub(crate) async fn corrupt_snapshot(cluster: &Cluster, rng: &mut Rng) -> Check 
     _ = cluster.send_to(&machine, Port::Api, |_| request).await;
     sleep(rng.millis(100..1000)).await;
 
-    // Usually stop the server first, so that it has to start from the corrupted snapshot.
+    // Usually stop the server first, so that it has to start from the corrupted snapshot. It stays
+    // down until `_downtime` is dropped. The last pack file holds what the snapshot has written.
     let _downtime =
         if rng.chance(0.7) { Some(machine.stop(Signal::Terminate).await) } else { None };
     if let Some(corruption) = machine.drive.corrupt_last_pack(rng, machine.data) {

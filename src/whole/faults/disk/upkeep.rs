@@ -2,6 +2,9 @@
 //! clients. Its servers must reclaim space, refuse writes that do not fit, and repair corrupted
 //! data even if no client reads it. These checks need megabytes of files, so each
 //! check stores its own files, called *ballast*, and runs for only some seeds.
+//!
+//! A *machine* is a simulated host with one server. A failed check is a *violation* of a named
+//! property, such as `space_returns`. `heal` waits until all servers are healthy.
 
 use std::time::Duration;
 
@@ -23,8 +26,12 @@ use crate::violation::{Check, Violation, ensure};
 const MIB: u64 = 1 << 20;
 /// The size of a production server's log segments.
 const REAL_SEGMENT: u64 = 16 * MIB;
-/// The free space that a production server withholds from large writes: one segment as its reserve,
-/// half a segment of slack, and 1 MiB of headroom for small writes.
+/// The free space that a production server withholds from large writes:
+///
+/// - One segment is the *reserve*, a file that is set aside so that a full disk can still process
+///   deletions.
+/// - Half a segment is left for pack files and other files.
+/// - 1 MiB is left for small writes.
 const REAL_MARGINS: u64 = REAL_SEGMENT + REAL_SEGMENT / 2 + MIB;
 /// On a large disk, the space of deleted contents is reclaimed once they add up to this much.
 const WORTH_FREEING: u64 = 16 * MIB;
@@ -53,10 +60,13 @@ pub(crate) async fn check_space(cluster: &Cluster, rng: &mut Rng) -> Check {
     }
 }
 
-/// Fills all disks at once, as another program might. A write may then be accepted and wait for
-/// space. The client must not get a definite failure for that write, because the write takes effect
-/// when there is space again. The history checker detects such a wrong response, as a change in the
-/// log that no call accounts for.
+/// Fills all disks at once, as another program might, and checks that no write is wrongly reported
+/// as failed.
+///
+/// A server may accept a write, and then have to wait for space. That write takes effect when there
+/// is space again, so its client must not be told that it has failed for certain. This function
+/// only records the calls. At the end of the run, `cluster.history` compares them with the
+/// committed log, and reports any change that no successful or undecided call explains.
 async fn check_sudden_shortage(cluster: &Cluster, rng: &mut Rng) -> Check {
     cluster.count("disks filled at once");
     let mut ballast = Ballast::new(cluster, rng);
@@ -91,11 +101,13 @@ async fn check_large_disks(cluster: &Cluster, rng: &mut Rng) -> Check {
     ballast.delete(PROPERTY).await?;
     within(FREEING_TIME, PROPERTY, || {
         cluster.machines().iter().try_for_each(|machine| {
-            // An empty server may still use space for:
-            // - The entries that the log keeps for lagging servers. They may fill only two thirds
-            //   of such small segments, and so take up 3/2 of their size.
-            // - Eight more segments: two that are partly used, the reserve, three spares and two
-            //   packs.
+            // A server without files may still use space for:
+            //
+            // - The entries that the log keeps for lagging servers. The simulation's segments are
+            //   small, and entries may fill only two thirds of each. So 8 MiB of entries may take
+            //   12 MiB on the disk.
+            // - Eight more files of a segment's size: two partly used segments, the reserve, three
+            //   spare files that are ready to become segments, and two pack files.
             // - The sessions in the snapshot, for which half a MiB is allowed.
             let kept = Limits::default().kept_bytes / 2 * 3;
             let limit = kept + 8 * machine.drive.segment_bytes();
@@ -122,6 +134,7 @@ async fn check_small_disks(cluster: &Cluster, rng: &mut Rng) -> Check {
         // size. With the simulation's usual small segments, it would be less than one chunk.
         let _downtime = machine.stop(Signal::Terminate).await;
         let drive = &machine.drive;
+        // The current reserve already takes one small segment, which counts towards the margins.
         drive.set_free(REAL_MARGINS + rng.range(4 * MIB..5 * MIB) - drive.segment_bytes());
         drive.set_segment_bytes(REAL_SEGMENT);
     }
@@ -177,6 +190,8 @@ pub(crate) async fn check_scrub(cluster: &Cluster, rng: &mut Rng) -> Check {
     if !cluster.setup.scrubs_often() || !rng.chance(0.2) {
         return Ok(());
     }
+    // Faults may corrupt only one machine, the *expendable* one. Skip the check if that machine may
+    // still be out of service because of earlier corruption.
     let machine = expendable(cluster, rng).await.filter(|it| !it.is_unreliable.get());
     let Some(machine) = machine else { return Ok(()) };
 
@@ -200,6 +215,7 @@ pub(crate) async fn check_scrub(cluster: &Cluster, rng: &mut Rng) -> Check {
             cluster.count("repaired by the scrub");
             // The server must also remove the corrupted copy, or it could not start again.
             within(2 * FREQUENT_SCRUB, PROPERTY, || machine.drive.verify(machine.data)).await?;
+            // Restart the server. With the flag cleared, a failure to start is a violation.
             machine.is_corrupted.set(false);
             machine.stop(Signal::Terminate).await;
             heal(cluster, rng).await?;
@@ -212,6 +228,8 @@ pub(crate) async fn check_scrub(cluster: &Cluster, rng: &mut Rng) -> Check {
 /// Fails if a chunk of the machine's snapshot has no intact copy on its disk.
 fn has_all_chunks(cluster: &Cluster, machine: &Machine) -> Result<(), String> {
     let data = machine.drive.locate(machine.data);
+    // Ask what a salvage of this disk would lose. With `Tolerance::Chunks`, lost chunks are listed,
+    // and any other loss is an error.
     let found = data.find_losses(machine.identity(cluster), Tolerance::Chunks);
     let (_, lost) = found.map_err(|it| it.to_string())?;
     if lost.is_empty() { Ok(()) } else { Err(format!("{machine} lacks the chunks {lost:?}")) }
@@ -230,6 +248,9 @@ impl<'a> Ballast<'a> {
         let put =
             self.client.put_bytes(&name, content.clone(), Attributes::default()).await.map(drop);
         self.cluster.note(format_args!("PUT {name}, {} bytes: {put:?}", content.len()));
+
+        // A successful write must match one change in the committed log. A write with an unknown
+        // outcome may match one. Any other write must have had no effect.
         if put.is_ok() {
             call.changed(&put, |it| it.writes(&name, &content).is_some())?;
             self.names.push(name);

@@ -89,6 +89,8 @@ impl ReadFolder for Folder {
 }
 
 impl WriteFolder for Folder {
+    // No other process writes to this directory, so it needs no lock. A *draft* is a temporary
+    // file, which `keep` turns into a content file.
     type Lock = ();
     type Draft = Vec<u8>;
 

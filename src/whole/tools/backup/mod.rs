@@ -4,6 +4,9 @@
 //! *layouts* (the sizes and checksums of a file's parts). The store must have had that state at
 //! some moment while the backup ran, unless the backup uses stale reads. Bucket settings may come
 //! from a different moment during the backup.
+//!
+//! The checks use the cluster's *history*, which holds the `State` of the file store after each
+//! committed change. A `Run` is one run of the tool, which the simulation may pause or kill.
 
 mod folder;
 
@@ -73,6 +76,10 @@ pub(super) async fn try_backup(
         if rng.chance(0.5) {
             folder.cut_power(rng);
         }
+
+        // `None` means that the tool was killed. If the run began after all faults were over
+        // (`is_healed`), any error is a violation. Otherwise `excuse` accepts the errors that
+        // faults or other clients can cause.
         match outcome {
             Some(Ok(backup)) => return check(&run, oldest, &backup, folder).await.map(Some),
             Some(Err(error)) if run.is_healed => return Err(run.unexplained(error)),
@@ -103,6 +110,7 @@ async fn check(run: &Run<'_>, oldest: u64, backup: &Backup, folder: Arc<Folder>)
 
     // The backup must hold the files as of its index, without the locks.
     let state = history.state_at(index);
+    // For the statistics, count the backup if files have changed since its index.
     if !Rc::ptr_eq(&state.files, &history.latest().files) {
         run.cluster.count("backups under writes");
     }

@@ -138,6 +138,7 @@ impl Node {
             size: self.content.len() as u64,
             mode,
             modified,
+            // The pair means seconds and nanoseconds. Here the whole time is given in nanoseconds.
             changed: (0, changed.nanos()),
             inode: 0,
             links: 1,

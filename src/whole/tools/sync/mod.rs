@@ -66,9 +66,11 @@ pub(crate) async fn sync(cluster: &Cluster, rng: &mut Rng) -> Check {
         }
 
         let command = Rc::new(Command::random(rng, DIR, &user.prefix));
+        // The source of a sync must exist, whereas its destination need not.
         if !command.job.down {
             user.disk.create_dir_all(DIR.as_ref()).expect("invariant: no edit replaces the top");
         }
+        // Sometimes begin with a run that is killed early (`true`).
         if rng.chance(0.3) {
             user.run(rng, command.clone(), true).await?;
         }
@@ -167,7 +169,7 @@ impl User<'_> {
         let run = Run::new(cluster, rng, command.to_string(), interrupted);
         let call = cluster.history.begin(run.command.clone());
 
-        // List both sides.
+        // List both sides. `wait_for` returns `None` if the simulation has killed the tool.
         let walked = job.list_local(disk).map_err(|error| run.unexplained(error))?;
         let listed = match run.wait_for(job.list_stored(&run.client)).await? {
             Some(Ok(listed)) => listed,
@@ -200,6 +202,7 @@ impl User<'_> {
         // than `--max-delete` allows, or an obstacle that keeps the path from being copied.
         for (path, error) in report.conflicts.take() {
             let is_edited = edited.as_ref().is_some_and(|edited| is_within(edited, &path));
+            // `sync` reports too many deletions as a conflict at the empty path.
             let is_over_limit = path.is_empty() && job.max_delete.is_some();
             let has_cause = is_edited
                 || is_over_limit
@@ -219,7 +222,8 @@ impl User<'_> {
             }
         }
 
-        // Every change to the destination must follow the rules, even if the run has failed.
+        // Every change to the destination must follow the rules, even if the run has failed. Local
+        // changes are checked now. The history checks changes to the store later.
         if job.down {
             return check_local_changes(&rules, edited.as_deref());
         }
@@ -259,10 +263,13 @@ fn check_local_changes(rules: &Rules, edited: Option<&str>) -> Check {
     Ok(())
 }
 
-/// Tells the history which changes to the store this sync may have made. Each change must follow
-/// the rules, and must replace a version that the sync's listing can have shown. The history
-/// reports any other change, because no call claims it. Unless the sync has succeeded (`is_done`),
-/// its requests may still take effect later.
+/// Tells the history which changes to the store this sync may have made. The history reports any
+/// other change, because no call claims it.
+///
+/// Each change must follow the rules. It must also not overwrite or delete a version that the sync
+/// has never seen: just before the change, the file must be as in one of `states_while_listing`.
+///
+/// Unless the sync has succeeded (`is_done`), its requests may still take effect later.
 fn claim_stored_changes(
     call: &Call<'_>,
     rules: Rules,

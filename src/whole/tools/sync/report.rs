@@ -1,5 +1,6 @@
 //! The `Reporter` that the simulation passes to `sync`. It writes the progress to the trace,
-//! collects conflicts for later checks, and reports any other unexplained error as a violation.
+//! and collects conflicts for later checks. It reports any other error as a violation, unless
+//! faults or concurrent clients explain it.
 
 use std::cell::{Cell, RefCell};
 

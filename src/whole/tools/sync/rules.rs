@@ -9,6 +9,10 @@
 //! A `Tree` is the content of one side at one moment, and an `Item` is a file, folder or link in
 //! it. The *versions* of a path are its items in all trees of one side. If `job.down` is set, the
 //! source is the store and the destination is the local directory; otherwise it is the reverse.
+//!
+//! The path of a folder ends in `/`. In the store, a folder is an item only if it has a *marker*: a
+//! file with that path as its name, which is normally empty. A *lock* is a file too, and `sync`
+//! neither copies nor changes it.
 
 use std::fmt;
 use std::rc::Rc;
@@ -140,7 +144,7 @@ impl Rules {
             return before.is_some() || self.source_has_folder(path);
         }
 
-        // Anything else must be a copy of some version that the source had.
+        // Any other new or changed item must be a copy of some version that the source had.
         versions(&self.sources, path).flatten().any(|source| {
             // If `sync` takes the contents for equal, it may update only the attributes.
             let keeps_content = before.is_some_and(|before| {
@@ -170,8 +174,9 @@ impl Rules {
         paths.filter(|path| !command.excludes(path)).find(|path| !self.is_finished(path, dests))
     }
 
-    /// Returns whether some version of `path` in the source and some version in `dests` leave
-    /// `sync` nothing to do.
+    /// Returns whether `path` counts as synced. Either side may have changed during the run, so all
+    /// pairs of a version in the source and a version in `dests` are tried. It is enough if one
+    /// pair leaves `sync` nothing to do.
     fn is_finished(&self, path: &str, dests: &[Tree]) -> bool {
         let command = &self.command;
         let needs_nothing = |source: Option<&Item>, dest: Option<&Item>| match (source, dest) {
@@ -186,6 +191,7 @@ impl Rules {
             (Some(_), None) => {
                 versions(dests, path.trim_end_matches('/')).flatten().any(|item| item.is_lock)
             }
+            // An item that the source lacks may stay, unless `--delete` has to remove it.
             (None, Some(_)) => !command.job.delete || self.is_spared_by_delete(path),
             (None, None) => true,
         };
@@ -193,9 +199,13 @@ impl Rules {
             .any(|source| versions(dests, path).any(|dest| needs_nothing(source, dest)))
     }
 
-    /// Returns whether `path` cannot be copied even without concurrent changes. The obstacle is at
-    /// the path or at an ancestor, on either side: a skipped item, a folder marker with content, a
-    /// link with an invalid target, or a file that has the name of a folder.
+    /// Returns whether `path` cannot be copied even without concurrent changes. That is so if
+    /// either side has one of these obstacles at the path or at one of its ancestors:
+    ///
+    /// - an item that `sync` skips,
+    /// - a folder marker that has content (only at the path itself),
+    /// - a link with an invalid target, or
+    /// - a file or link that has the name of a folder, such as the file `a` beside `a/b`.
     pub(super) fn is_blocked(&self, path: &str) -> bool {
         let all_items = || items(&self.sources).chain(items(&self.dests));
         let is_also_folder =

@@ -29,7 +29,7 @@ pub(super) struct Change {
     pub(super) action: Action,
 }
 
-/// The precondition of a request.
+/// The precondition of a request. A `Version` is a file's UUID and revision.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Condition {
     Always,
@@ -138,7 +138,8 @@ impl Change {
     }
 
     /// Checks the outcome of this change against the history. A success must match one transition,
-    /// and a refusal must be justified by some state during the call.
+    /// which `call.changed` checks. A refusal must be justified by some state during the call,
+    /// which `call.saw` checks.
     pub(super) fn account(&self, call: &Call<'_>, outcome: &Outcome<Value>) -> Check {
         match outcome {
             // A batch deletion that has deleted nothing has no transition. Check it like a read.
@@ -148,8 +149,8 @@ impl Change {
             Ok(answer) => call.changed(answer, |transition| {
                 let Some(expected) = self.expected_response(transition) else { return false };
 
-                // The response must have all expected fields. Its index, if any, must not be older
-                // than the change.
+                // The response must have all expected fields. If it reports a log index, that must
+                // be the index of the transition or a later one.
                 let agrees = |(field, value): (&String, &Value)| answer[field] == *value;
                 let is_current = |index| transition.after.index <= index;
                 expected.as_object().into_iter().flatten().all(agrees)
@@ -174,6 +175,7 @@ impl Change {
         let name = self.name.as_str();
         let old = before.file(name);
         let new = after.file(name);
+        // `require(..)?` returns `None` unless its argument is true.
         require(self.condition.holds(old))?;
 
         match &self.action {
@@ -184,7 +186,8 @@ impl Change {
                 let expected = if let Some(given) = attributes {
                     replaced_attributes(source, given)
                 } else {
-                    // The copy gets the source's attributes, but a new modification time.
+                    // The copy gets the source's attributes, but a new modification time. `None`
+                    // accepts whatever time the server has set.
                     let mut copied = source.attributes.clone();
                     copied.modified = None;
                     copied
@@ -266,6 +269,7 @@ impl Change {
         let usage = state.usage;
         let (added, size) = self.growth(state);
 
+        // An arm with a guard covers only one cause of its code. Later arms cover the other causes.
         match (code, &self.action) {
             ("precondition_failed", _) if self.condition.may_fail(file) => true,
             ("precondition_failed" | "name_exists", Action::Rename { to, target }) => {
@@ -302,6 +306,7 @@ impl Change {
                 let creates_file = !action.needs_file() && file.is_none();
                 added > free_bytes || (creates_file && usage.files >= usage.capacity.files)
             }
+            // The cluster's feature level is too low for the request.
             ("needs_upgrade", _) => {
                 state.level < FeatureLevel::ATTRIBUTES && !self.works_at_every_level()
             }

@@ -1,5 +1,8 @@
 //! Lets a simulated user make changes with the production HTTP client, which retries by itself and
 //! adds idempotency keys. `curl.rs` makes the same changes with raw requests.
+//!
+//! In a `Check<Outcome<T>>`, the outer error is a violation, which ends the simulated run. The
+//! inner error is a `Failure` of the call, which may be legitimate.
 
 use std::time::Duration;
 

@@ -1,6 +1,15 @@
 //! Lets a simulated user make changes with raw HTTP requests, as with curl. Each change is encoded
 //! in one of the equivalent ways that the manual allows. The user also checks that every retry of a
 //! request with an idempotency key gets the original response.
+//!
+//! In a `Check<Outcome<T>>`, the outer error is a violation, which ends the simulated run. The
+//! inner error is a `Failure` of the request, which may be legitimate:
+//!
+//! - `Refused`: the server has refused the request, with an error code.
+//! - `Outage`: the request had no effect, because of a fault or a full disk.
+//! - `Unknown`: the request may have taken effect, or may still do so.
+//!
+//! A response is *definite* if it is a success or a refusal.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
@@ -46,7 +55,8 @@ impl Curl {
 
     /// Returns a request for a file, or for an `action` on it such as `/stat`.
     pub(super) fn file(method: &'static str, name: &str, action: &str) -> Self {
-        // Without `verbatim`, the server would read these endings as a folder or an action.
+        // The server would read these endings as a folder or an action. The query parameter
+        // `verbatim` tells it that they are part of the file's name.
         let is_ambiguous = ["/", "/stat", "/append", "/rename"].iter().any(|it| name.ends_with(it));
         let needs_verbatim = is_ambiguous && action.is_empty();
 
@@ -152,7 +162,8 @@ impl User<'_> {
     /// its original response, and must not take effect again.
     pub(super) async fn repeat_requests(&mut self) -> Check {
         sleep(self.rng.millis(0..3000)).await;
-        // Extend the user's deadline, which the original requests may have used up.
+        // The user begins no call after its deadline, `leaves_at`, which may have passed during the
+        // original requests. So extend it.
         self.leaves_at += STAY;
         while self.has_time()
             && let Some(Answered(mut curl, mut expected)) = self.answered.pop()
@@ -260,8 +271,9 @@ impl User<'_> {
         }
     }
 
-    /// Adds the attributes as query parameters. A `text/` media type goes into `Content-Type`
-    /// instead, if the cluster supports attributes. Otherwise that header has curl's default value.
+    /// Adds the attributes as query parameters, with one exception: if the cluster's feature level
+    /// supports attributes, a `text/` media type is sent in the header `Content-Type`. In all other
+    /// cases, that header has the value that curl sends by default.
     fn with_attributes(&self, curl: Curl, attributes: &Attributes) -> Curl {
         let mut in_query = attributes.clone();
         let in_header = in_query

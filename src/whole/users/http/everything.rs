@@ -1,5 +1,10 @@
 //! The simulation's final pass over a cluster whose faults have ended: it reads all data, and later
 //! deletes it. Errors are allowed only if a disk was corrupted.
+//!
+//! Each response is also checked against the cluster's *history*, the states that its committed log
+//! has produced. In a `Check<Outcome<T>>`, the outer error is a violation, which ends the simulated
+//! run. The inner error is a failure of the call, such as an *outage*: a failure that a fault or a
+//! full disk has caused.
 
 use std::time::Duration;
 
@@ -30,6 +35,7 @@ pub(crate) async fn read_everything(cluster: &Cluster, rng: &mut Rng) -> Check {
         let client = cluster.client_of(&[machine], rng);
         let user = User { client, oldest, ..User::new(cluster, rng, Tool::Client) };
         match user.read_all(Consistency::Stale).await? {
+            // A server that has found corruption may be out of service. Wait until it is back.
             Err(Failure::Outage(_)) if !is_reliable => heal(cluster, rng).await?,
             outcome => require_success(outcome)?,
         }
@@ -41,6 +47,7 @@ impl User<'_> {
     /// Lists all files, and reads each. Stops at the first outage, and returns it for the caller to
     /// judge.
     async fn read_all(&self, consistency: Consistency) -> Check<Outcome<()>> {
+        // `false` lists recursively, and `Duration::ZERO` downloads without a pause.
         let files = self.list("", false, consistency).await?;
         for listed in files.iter().flatten() {
             let options = ReadOptions { consistency, ..ReadOptions::default() };
@@ -67,6 +74,7 @@ pub(crate) async fn delete_everything(cluster: &Cluster, rng: &mut Rng) -> Check
         let call = user.begin(&change);
         let outcome = outcome::of_call(client::call(&user.client, &change).await)?;
         user.note(&call, &outcome);
+        // Check the outcome against the history.
         change.account(&call, &outcome)?;
         require_success(outcome)?;
     }

@@ -78,6 +78,9 @@ impl User<'_> {
         let call = self.begin(&curl);
         let outcome =
             self.send(&curl).await?.map(|response| (Page::of(&response), index_of(&response)));
+
+        // The closure gets each state that the read may see, and must accept at least one. `answer`
+        // is the response, or the error code of a refusal.
         self.account_for_read(call, fetch.view, &outcome, |state, answer| match answer {
             Ok((page, index)) => {
                 // Unless the request names a log index, the state must be the one at the index that
@@ -94,6 +97,9 @@ impl User<'_> {
 
     /// Returns whether `state` is the state of the store at `index`, the log index that a response
     /// reports. Returns `false` if the response has reported none.
+    ///
+    /// `state.index` may be below `index`, because an entry that changes nothing makes no new
+    /// state.
     pub(super) fn is_state_at(&self, state: &State, index: Option<u64>) -> bool {
         index.is_some_and(|index| self.cluster.history.state_at(index).index == state.index)
     }
@@ -210,6 +216,7 @@ impl Fetch {
         let size = file.size();
         let range = match requested {
             None | Some(ByteRange::Several) => return Ok(None),
+            // For an empty file, a request for the last bytes gets the whole, empty content.
             Some(ByteRange::Last(1..)) if size == 0 => return Ok(None),
             Some(ByteRange::Last(length)) => size.saturating_sub(length)..size,
             Some(ByteRange::From(first)) => first..size,

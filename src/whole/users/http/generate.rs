@@ -39,6 +39,7 @@ impl User<'_> {
                 let to = names::folder(self.rng);
                 return Change::new(&names::folder(self.rng), Action::RenameFolder { to });
             }
+            // A batch deletion carries its names in the action, so the change itself has no name.
             _ => return Change::new("", self.random_deletions()),
         };
 
@@ -49,7 +50,8 @@ impl User<'_> {
     }
 
     /// Draws a rename. Half of the renames require that the new name is free. The others replace
-    /// the file there: unconditionally with the client, and only at a given version with curl.
+    /// the file that has the new name. The production client replaces any version of that file,
+    /// whereas a raw request (curl) names the version to replace.
     fn random_rename(&mut self) -> Action {
         let to = names::name(self.rng);
         let target = match self.tool {
@@ -130,6 +132,8 @@ impl User<'_> {
     /// index is never one at which corrupted files still existed.
     pub(super) fn random_index(&mut self) -> u64 {
         let recent = self.random_state().index;
+        // After a salvage, the operator stores here the index by which the corrupted files were
+        // deleted. In any other cluster, the value is 0.
         let oldest_readable = self.cluster.shared::<CorruptedBefore>().0.get();
         recent.max(oldest_readable) + self.rng.pick(&[0, 0, 0, 1, 2, 1000])
     }

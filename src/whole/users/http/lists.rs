@@ -1,5 +1,9 @@
 //! Lets a simulated HTTP user list files, folders and locks, and checks the listings. Each page
 //! must continue where the previous page ended, and must match a single state of the store.
+//!
+//! A `View` says which state a read asks for: its consistency, and a past log index (`at`) if any.
+//! `account_for_read` passes each state that the view allows to a closure, along with the response
+//! or its error code. The closure must accept at least one of those states.
 
 use std::collections::BTreeMap;
 
