@@ -52,9 +52,9 @@ pub struct Examined {
     pub in_groups: usize,
     /// How many further orders were refused when they were given. All replays leave those out.
     pub refused: usize,
-    /// The orders that the question presupposes: without them, there would be nothing to ask about.
-    /// These orders stayed in the replays that tested whether another order is sufficient by
-    /// itself.
+    /// The orders that the question presupposes. For example, a question about S4 has no meaning
+    /// without the order that added S4. To test whether one order is sufficient by itself, a replay
+    /// leaves out all other orders except these.
     pub given: Vec<Cause>,
 }
 
@@ -86,14 +86,17 @@ pub enum Verdict {
 pub struct Cause {
     /// When the order was given.
     pub at: Time,
-    /// The order's index among the steps of the timeline.
+    /// The order's index in the timeline, which lists the steps of a session.
     pub step: usize,
     /// What was typed.
     pub text: String,
     /// Its line number, if it is part of a scenario.
     pub line: Option<usize>,
-    /// Whether this order was singled out from several. Leaving out any one of them prevents the
-    /// symptom, but this order also causes the symptom by itself, so the verdict names no other.
+    /// Whether this order was singled out from several that each seemed necessary.
+    ///
+    /// An order can seem necessary by accident, because leaving it out changes all later random
+    /// choices. If a replay with only this order still has the symptom, the verdict may name this
+    /// order alone.
     pub alone: bool,
 }
 

@@ -32,6 +32,8 @@ impl Leadership {
         let mut running: BTreeMap<ServerId, Running> = BTreeMap::new();
         let mut changes = vec![(Time::default(), None)];
         let mut members = Configuration::new((1..=servers).map(ServerId));
+        // The log index of `members`. A server that is behind may report an older configuration
+        // later, which must not replace a newer one.
         let mut members_index = Index(0);
 
         for event in run_log.events() {

@@ -26,6 +26,8 @@ impl RunLog {
     /// Answers a question from the records of a run. No cause is named: only a replay could confirm
     /// one.
     pub fn explain(self, timing: Timing, inquiry: &AnyInquiry) -> Answer {
+        // These two questions need the contents of the servers' logs, which a trace does not have.
+        // `not_true` creates an answer that consists only of a statement.
         if let AnyQuestion::NotCommitted(_) | AnyQuestion::Overwritten(..) = inquiry.question {
             let statement = "This trace does not show what is in the logs, and its scenario does \
                              not reproduce it.";
@@ -67,7 +69,9 @@ impl Symptom {
                     Some(answer) => (answer.verdict, answer.replays, answer.examined),
                     None => (Verdict::Unconfirmed, 0, Examined::default()),
                 };
+                // `replayed` adds a caveat that the verdict comes from a replay with other times.
                 let replayed = verdict != Verdict::Unconfirmed;
+                // Pass no causes, because those belong to the replay and not to this recording.
                 let chain = self.chain(&[], observation, timing);
                 Answer { chain, replays, examined, replayed, ..Answer::of(self, verdict) }
             }

@@ -106,6 +106,8 @@ fn find_or_add_suspect(step: usize, event: &Record<Event>, suspects: &mut Vec<Su
 impl Suspect {
     /// Returns whether one of the step's orders may still have been in force at this moment.
     pub fn lasts_until(&self, moment: Time) -> bool {
+        // The end of an intervention is not tracked. A momentary one is over right after the step,
+        // and any other is assumed to last.
         let lasts = |order: &Intervention| self.at >= moment || !acts_once(order);
         self.undone.iter().any(|undone| undone.is_none_or(|undone| undone >= moment))
             || self.interventions.iter().any(lasts)
@@ -200,7 +202,8 @@ fn disturbs(order: &Intervention) -> bool {
     !repairs && !order.is_setting()
 }
 
-/// Returns whether an intervention has only a momentary effect.
+/// Returns whether an intervention has only a momentary effect. Holding a timer or a message lasts,
+/// and so does an action on messages that are not chosen by their number.
 fn acts_once(order: &Intervention) -> bool {
     match order {
         Intervention::Timer { action, .. } => *action != TimerAction::Hold,

@@ -6,6 +6,14 @@
 //!
 //! A run is examined through its `RunLog`, the record of its events and messages, which is not a
 //! Raft log. A `seq` is a sequence number in that record.
+//!
+//! Four methods of `Symptom` compare runs:
+//!
+//! - `is_shown_by` checks whether a replay with some commands left out has the symptom at all.
+//! - `arises_alike_in` checks whether the symptom also came about in the same way in that replay.
+//! - `is_same_incident` checks whether a replay with all commands has repeated the incident of a
+//!   live run, possibly with other leaders.
+//! - `resembles` compares the kinds of two symptoms and the leaders that they name, but no times.
 
 use std::time::Duration;
 
@@ -114,7 +122,8 @@ impl Loss {
 pub struct Observation {
     /// The events and messages.
     pub run_log: RunLog,
-    /// The status of the cluster at each of the [`Symptom::observation_times`].
+    /// The status of the cluster at each of the [`Symptom::observation_times`]. Empty if the run is
+    /// known only from its recorded events.
     pub statuses: Vec<ClusterStatus>,
     /// The number of servers that bootstrapped the cluster.
     pub servers: u64,
@@ -127,11 +136,14 @@ pub enum Reproduced {
     Yes,
     /// The symptom does not occur there.
     No,
-    /// The runs cannot be compared, because something that the symptom presupposes is missing.
+    /// The runs cannot be compared, because something that the symptom presupposes is missing. For
+    /// example, a server cannot lose its leadership in a run in which it never leads.
     Unclear,
 }
 
-/// For a question about an uncommitted entry, the logs are observed at each of these intervals
+/// The ages that an uncommitted entry can be found to have.
+///
+/// To estimate how long an entry has been waiting, the logs are observed at each of these intervals
 /// before the moment in question. The earliest observation that has the entry gives its age. For
 /// example, an entry that existed 20 ms before, but not 100 ms before, has the age 20 ms.
 const AGES: [Duration; 4] = [
@@ -271,7 +283,8 @@ impl Symptom {
     }
 
     fn overwritten(index: Index, term: Option<Term>, run_log: &RunLog) -> Result<Self, String> {
-        // The run log has these events only for the watched `index`, so only the term is compared.
+        // The run log records stored and overwritten entries only at the `index` that the question
+        // names. So it is enough to compare the term, if the question gives one.
         let is_asked_about = |entry: Position| term.is_none_or(|term| term == entry.term);
         let losses = || {
             run_log.events().filter_map(|event| match event.what {
@@ -385,6 +398,7 @@ impl Symptom {
             Self::LostLeadership { at, .. }
             | Self::RefusedVote { at, .. }
             | Self::Overwritten { at, .. } => {
+                // The event may come a little later in the other run, so let that run go on longer.
                 vec![*at + slack(timing)]
             }
             Self::NotCommitted { at, age, .. } => vec![before(*at, *age), *at],
@@ -415,6 +429,7 @@ impl Symptom {
             Self::NoLeader { at, .. } => Self::no_leader(at, observation),
             Self::LostLeadership { server, .. } => Self::lost_leadership(server, observation),
             Self::NotCommitted { index, at, .. } => Self::not_committed(index, at, observation),
+            // For these, `is_shown_by` has already required the same refusal or the same entry.
             Self::RefusedVote { .. } | Self::Overwritten { .. } => return true,
         };
         in_other_run
@@ -437,7 +452,8 @@ impl Symptom {
                 }
             }
             Self::LostLeadership { server, since, at, .. } => {
-                // Look at the server's last period as leader that overlaps the original one.
+                // Find the server's last period as leader that overlaps the original period, from
+                // `since` to `at`. The symptom is reproduced if that period has ended too.
                 let reigns = reigns(*server, &observation.run_log);
                 let overlaps = |reign: &&Reign<'_>| {
                     reign.since < *at && reign.end.is_none_or(|end| end.at > *since)
@@ -448,12 +464,14 @@ impl Symptom {
                 }
             }
             Self::NotCommitted { index, .. } => {
+                // `now` is the moment in question, and `then` is earlier by the entry's `age`.
                 let [then, now] = observation.statuses.as_slice() else {
                     return Reproduced::Unclear;
                 };
 
-                // Any entry that stays uncommitted between the two observations counts, whatever
-                // its index.
+                // The symptom is reproduced if some entry existed `then` and is still uncommitted
+                // `now`, whatever its index. It is absent if `index` is committed. Otherwise, no
+                // log had reached `index` in time, so this run says nothing about that entry.
                 let committed = committed(now, &observation.run_log);
                 if highest_log_index(then) > committed {
                     Reproduced::Yes
@@ -465,6 +483,7 @@ impl Symptom {
             }
             Self::Overwritten { entry, .. } => {
                 let run_log = &observation.run_log;
+                // A run in which no server has stored the entry says nothing about its loss.
                 match run_log.copies(*entry).next() {
                     None => Reproduced::Unclear,
                     Some(_) => {
@@ -473,8 +492,9 @@ impl Symptom {
                 }
             }
             Self::RefusedVote { voter, candidate, at, pre_vote, reason, .. } => {
-                // Compare the reasons, because another election may follow soon, with refusals of
-                // its own. It does not matter which leader the voter had heard from.
+                // Look for a refusal between the same servers, at about the same time. It must also
+                // have the same reason, because another election may follow soon, with refusals of
+                // its own. For `LeaderAlive`, it does not matter which leader the reason names.
                 let is_same_reason = |other: VoteRefusal| match (reason, other) {
                     (VoteRefusal::LeaderAlive(_), VoteRefusal::LeaderAlive(_)) => true,
                     _ => *reason == other,

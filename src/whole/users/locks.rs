@@ -10,9 +10,15 @@
 //! In addition, a token must be the index of the entry that granted the lock.
 //!
 //! The checks use the *history*, the simulation's record of the store. A `State` is the store after
-//! one log entry, and a `Transition` is the step from one state to the next. A `Call` matches the
-//! outcome of one client operation with the states and transitions since the operation began. A
-//! lock is a file in the store, whose content is the value that its holder has supplied.
+//! one log entry, and a `Transition` is the step from one state to the next. A lock is a file in
+//! the store, whose content is the value that its holder has supplied.
+//!
+//! A `Call` matches the outcome of one client operation with the history since the operation began:
+//!
+//! - `saw` requires a state that explains a read or a refusal.
+//! - `changed` requires a transition that has made an acknowledged change.
+//! - `may_change` permits one transition without requiring it, and `may_change_many` any number.
+//!   The run fails if a file changes and no call accounts for that.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -79,6 +85,7 @@ impl Program<'_> {
                 self.hold(lock).await?;
             }
 
+            // `lasting` includes the tokens of clusters that a disaster has destroyed.
             let tokens = Vec::from_iter(self.cluster.lasting::<Tokens>().0.borrow().clone());
             if !tokens.is_empty() && self.rng.chance(0.6) {
                 // Use any earlier token, like a holder that was paused and has not noticed the loss
@@ -114,7 +121,7 @@ impl Program<'_> {
         self.note(&call, outcome)?;
 
         // A granted lock must come from the entry that its token names. A call that has definitely
-        // failed must not hold the lock.
+        // failed must not hold the lock. The random `value` identifies this call's lock file.
         let is_own = move |file: &File| {
             file.content == value && file.lock.is_some_and(|lock| lock.ttl == ttl)
         };
@@ -183,7 +190,9 @@ impl Program<'_> {
         let is_late = lock.is_held() && Instant::now() >= guard_deadline;
         ensure!(!is_late, "one_holder_at_a_time", "the guard holds {token} beyond its deadline");
 
-        // Give up the lock. Dropping the guard also releases it, but with an unknown outcome.
+        // Give up the lock in one of three ways. `abandon` only stops renewing the lock, so that it
+        // must expire. Dropping the guard releases the lock, but with an unknown outcome. `release`
+        // reports its outcome.
         let call = history.begin(format!("releasing {token}"));
         let releases = move |transition: &Transition| {
             let mut deleted = transition.names.iter().filter_map(|name| transition.deletes(name));
@@ -264,7 +273,8 @@ impl Program<'_> {
     ) -> Check {
         self.note(call, outcome.as_ref())?;
 
-        // A token from an earlier cluster of the run is never valid.
+        // A token from an earlier cluster of the run is never valid. `shared` has only the tokens
+        // of the current cluster.
         let is_from_this_cluster = self.cluster.shared::<Tokens>().0.borrow().contains(&token);
 
         // The change must be applied while the lock exists, and so at the latest by the entry that
@@ -334,9 +344,11 @@ impl Program<'_> {
     }
 }
 
-/// Records a newly granted token, which must be unique within the run. If a disaster has replaced
-/// the cluster, the token must also be greater than all tokens of the earlier cluster that carry
-/// the same cluster ID.
+/// Records a newly granted token, which must be unique within the run.
+///
+/// A token consists of a cluster ID and a log index. After a disaster, the new cluster may have the
+/// same ID as an earlier one. Its tokens must then have higher indexes than all tokens of that
+/// earlier cluster, so that no former holder seems newer than the current one.
 pub(super) fn record(cluster: &Cluster, token: LockToken) -> Check {
     let of_run = cluster.lasting::<Tokens>();
     let of_cluster = cluster.shared::<Tokens>();
@@ -358,7 +370,8 @@ pub(super) fn record(cluster: &Cluster, token: LockToken) -> Check {
 /// expired. Returns `None` while the lock is held.
 pub(super) fn end_of(cluster: &Cluster, token: LockToken) -> Option<Rc<State>> {
     let states = cluster.history.states_since(token.index());
-    // In the first state, the lock has just been granted.
+    // In the first state, the lock has just been granted. It ends in the first state in which the
+    // token is no longer on a file of the same name.
     states.iter().find(|state| name_of(state, token) != name_of(&states[0], token)).cloned()
 }
 
@@ -371,7 +384,8 @@ pub(super) fn check_belief(
     guard_deadline: Instant,
 ) -> Check {
     let Some(end) = end_of(cluster, token) else { return Ok(()) };
-    // If somebody has deleted the lock, its guard may take up to one TTL to notice.
+    // `end.at` is when the lock ended. A guard must give up before its lock expires. But if
+    // somebody has deleted the lock, the guard may take up to one TTL to notice.
     let limit = if end.is_expiry { end.at } else { end.at + ttl };
     ensure!(
         guard_deadline <= limit,

@@ -48,6 +48,7 @@ async fn set(cluster: &Cluster, rng: &mut Rng, quota: u64) -> Check {
     // call began before the cluster had healed from its faults.
     match result.as_ref().map_err(Error::code) {
         Ok(()) => call.saw(&result, |state| state.settings(BUCKET).quota == quota),
+        // `has_settings` says whether the feature level supports bucket settings, such as quotas.
         Err("needs_upgrade") => call.saw(&result, |state| !state.has_settings()),
         Err("no_such_file") => call.saw(&result, |state| !super::s3::has_bucket(state, BUCKET)),
         Err(_) => {

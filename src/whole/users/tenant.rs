@@ -45,7 +45,8 @@ pub(crate) async fn tenant(cluster: &Cluster, rng: &mut Rng) -> Check {
     while cluster.now() < end {
         sleep(rng.millis(0..600)).await;
 
-        // Listings and sizes must cover exactly the files in the scope.
+        // Listings and sizes must cover exactly the files in the scope. `saw` requires that of at
+        // least one state of the store during the call.
         let call = cluster.history.begin("a tenant lists its files");
         if let Ok(listing) = native.browse(Selection::new("")).await {
             let listed = || listing.files.iter().map(|file| file.info.name.as_str());
@@ -89,6 +90,7 @@ pub(crate) async fn tenant(cluster: &Cluster, rng: &mut Rng) -> Check {
         };
         match (is_inside, is_deleted) {
             (true, true) => call.changed("deleted", deletes)?,
+            // The call has failed, but may have taken effect all the same.
             (true, false) => call.may_change(deletes),
             (false, _) => cluster.count("deletions outside a scope"),
         }

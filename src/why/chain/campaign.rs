@@ -7,6 +7,9 @@
 //!
 //! A method that *explains* something adds links for it. A link's `Rank` decides which links are
 //! kept if there are too many: `End` first, then `Near`, then `Far`.
+//!
+//! An *outage* is the event in which a server that is down has crashed, stopped or failed. Section
+//! numbers refer to the Raft paper.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,6 +28,7 @@ impl ChainBuilder<'_> {
         let server = *server;
         let seq = event.seq;
 
+        // `by_its_clock` adds a remark only if a command has disturbed the server's clock.
         let text = match (role, why) {
             (RoleKind::Candidate, RoleChangeReason::Forced) => {
                 format!("{server} started an election in term {term}, as it was told to")
@@ -61,7 +65,8 @@ impl ChainBuilder<'_> {
         self.add(Rank::Near, event.seq, event.at, text);
 
         // Go one step further back: to the pre-vote, to the end of the leader's process, or to the
-        // last message from the leader.
+        // last message from the leader. `last_heard` with `None` finds the last message from any
+        // leader.
         if (*role, *why) == (RoleKind::Candidate, RoleChangeReason::PreVotesWon) {
             self.explain_last_candidacy(seq, server, &[RoleKind::PreCandidate]);
         } else if *why == RoleChangeReason::LeaderEnded
@@ -223,9 +228,15 @@ impl ChainBuilder<'_> {
         !campaigns.is_empty()
     }
 
-    /// Returns a remark if the election timeout is the problem: if it is too short for the round
-    /// trip of the last vote since `since`, or if its range is too narrow to break a tie. Otherwise
-    /// returns an empty string.
+    /// Returns a remark if the election timeout keeps the elections from succeeding, and otherwise
+    /// an empty string. The timeout is compared with the round trip of the last vote since `since`.
+    ///
+    /// With a round trip of 200 ms, for example, there are two possible problems:
+    ///
+    /// - The shortest timeout is 200 ms or less. A candidate may then give up before its votes
+    ///   arrive.
+    /// - The timeouts differ by 100 ms or less, which is the time of one message. The other servers
+    ///   then become candidates before the first candidate's request reaches them.
     fn timing_problem(&self, since: Time) -> String {
         // Formats a duration as the console does.
         use jangada_script::internal::Time as Shown;
@@ -375,7 +386,7 @@ impl ChainBuilder<'_> {
                 {
                     message_event.to
                 }
-                // A vote for another term does not count.
+                // A granted vote counts only if it is for this term. A refusal may name any term.
                 Message::RequestVoteReply(reply)
                     if message_event.to == server
                         && reply.pre_vote == pre_vote

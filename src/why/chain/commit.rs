@@ -3,7 +3,8 @@
 //! to `why`, and each event is a *link*.
 //!
 //! A `seq` is a sequence number in the run log, the record of a run's events and messages.
-//! `u64::MAX` stands for the end of the run.
+//! `u64::MAX` stands for the end of the run. A link's `Rank` decides which links are kept if there
+//! are too many: `End` before `Near`.
 
 use jangada_engine::ServerStatus;
 use jangada_raft::{AppendOutcome, Index, Message, ServerId, Time};
@@ -25,14 +26,16 @@ impl ChainBuilder<'_> {
         let Some(leader) = leader else { return };
         let id = leader.id;
         let has_leader = status.leader().is_some();
+        // After a forced election, a leader commits nothing until the previous leader's read lease
+        // has run out.
         let waits_for_lease =
             leader.raft.as_ref().is_some_and(|raft| raft.no_commit_before.is_some());
         // These servers have an entry at the index, but not necessarily the same one.
         let holders: Vec<ServerId> =
             status.servers.iter().filter(has_index).map(|it| it.id).collect();
 
-        // If the leader lacks the entry, explain its election and how far the entry's last sender
-        // replicated it.
+        // If the leader lacks the entry, an earlier leader has appended it. Add the election of the
+        // current leader, and how far the server that last sent the entry has replicated it.
         if leader.last_log.index < index {
             let text = format!(
                 "entry {index} is in the log of {} alone; {id} leads, and its log ends at {}",
@@ -120,7 +123,8 @@ impl ChainBuilder<'_> {
         }
 
         // A peer counts once the leader has its acknowledgement. For every other peer, note the
-        // sender and the receiver of the missing message: the entry, or its acknowledgement.
+        // sender and the receiver of the missing message: the entry, or its acknowledgement. Raft
+        // does not count the replies of a peer that is `recovering` from the loss of its disk.
         let mut missing = Vec::new();
         for peer in self.others(leader) {
             let acknowledgement = messages().find(|record| {

@@ -4,6 +4,9 @@
 //! The *chain* is the list of events in an answer to `why`. In this file, a *link* is a network
 //! link: a pair of sender and receiver. A `seq` is a sequence number in the run log, the record of
 //! a run's events and messages.
+//!
+//! `ChainBuilder::add` adds an event to the chain. The event's `Rank` decides which events are kept
+//! if there are too many: `Near` before `Far`.
 
 use std::collections::BTreeMap;
 
@@ -16,9 +19,12 @@ use crate::run_log::{Event, MessageEvent, MessageStatus, Record};
 /// What went wrong with a message.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Trouble {
-    /// The message was lost for this reason. The time is when losses for that reason began on the
-    /// message's link, or `None` for a random loss. Messages are grouped by their `Trouble`, so the
-    /// time keeps apart links that were cut, or servers that went down, at different moments.
+    /// The message was lost for this reason.
+    ///
+    /// Messages with an equal `Trouble` are reported together, but two links that were cut at
+    /// different moments should be reported separately. So the second field is the time at which
+    /// losses for this reason began on the message's link. It is `None` for random losses, which
+    /// all form one group.
     Lost(String, Option<Time>),
     /// The message took a heartbeat interval or more, or has not arrived yet.
     Late,
@@ -70,6 +76,7 @@ impl<'a> ChainBuilder<'a> {
             let event = &record.what;
             let has_arrived =
                 record.seq < seq && event.to == server && event.status == MessageStatus::Delivered;
+            // Only `AppendEntries` and `InstallSnapshot`, which leaders send, have a request round.
             let is_from_leader = leader.is_none_or(|leader| leader == event.from)
                 && request_round(&event.message).is_some();
             has_arrived
@@ -131,7 +138,8 @@ impl<'a> ChainBuilder<'a> {
         LastReply { peer, reply, heartbeat_seq: heartbeat.map_or(0, |it| it.seq) }
     }
 
-    /// Returns the heartbeat that a reply answers.
+    /// Returns the heartbeat that a reply answers. A leader numbers its rounds of heartbeats, and a
+    /// reply repeats the number of its round.
     fn heartbeat_answered_by(
         &self,
         leader: ServerId,
@@ -228,6 +236,7 @@ impl<'a> ChainBuilder<'a> {
 
             let who = describe_links(&affected.pairs);
             let text = match trouble {
+                // The reason is "the server crashed" or "the server is down", about the receiver.
                 Trouble::Lost(why, _) if why.starts_with("the server") => {
                     format!("from here on, {who} reached nobody ({messages}): {why}")
                 }
@@ -252,9 +261,12 @@ impl<'a> ChainBuilder<'a> {
     pub(super) fn add_outage(&mut self, server: ServerId, until: u64) {
         if let Some(Record { at, seq, what: Event::Ended { how, .. } }) = self.outage(server, until)
         {
-            // Skip the event if the chain has it already. It may be there as the end of the
-            // server's leadership, under the same sequence number. Or the command that ended the
-            // server may be there as a cause, in which case `self.ends` has its time.
+            // Skip the event if the chain mentions it already, which can happen in two ways:
+            //
+            // - The event has ended the server's leadership. Then `self.links`, the events of the
+            //   chain so far, has an item with the same sequence number.
+            // - The chain names the command that ended the server, such as `crash 2`, as a cause.
+            //   `self.ends` has the times of such commands.
             let is_mentioned = self.links.range((*seq, 0)..=(*seq, usize::MAX)).next().is_some();
             if !is_mentioned && !self.ends.contains(at) {
                 self.add(Rank::Far, *seq, *at, format!("{server} {how}"));
@@ -281,8 +293,11 @@ fn reply_round(message: &Message) -> Option<Round> {
     }
 }
 
-/// Formats `what S1 sent to S2 and S3`, `what S1 and S2 sent each other`, or, if one server is an
-/// end of every link, `what S1 sent to S2 and S3, and they to it,`.
+/// Describes the traffic on these links, as the subject of a sentence. There are three forms:
+///
+/// - `what S1 sent to S2 and S3`, if no server both sends and receives
+/// - `what S1 sent to S2 and S3, and they to it,`, if one server exchanges messages with several
+/// - `what S1 and S2 sent each other`, in any other case
 fn describe_links(pairs: &[(ServerId, ServerId)]) -> String {
     let mut from: Vec<ServerId> = pairs.iter().map(|(from, _)| *from).collect();
     let mut to: Vec<ServerId> = pairs.iter().map(|(_, to)| *to).collect();

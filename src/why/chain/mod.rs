@@ -88,7 +88,8 @@ impl Symptom {
         });
         let disturbed_clocks = clocks.collect();
 
-        // Take the members from the cluster's last status. If that has none, use the events.
+        // Take the members from the cluster's last status. If that has none, use the last
+        // configuration that the run log shows as committed before the symptom.
         let members = observation.statuses.last().and_then(ClusterStatus::configuration).cloned();
         let members = members
             .unwrap_or_else(|| observation.run_log.configuration(observation.servers, self.seq()));
@@ -101,7 +102,8 @@ impl Symptom {
             links: BTreeMap::new(),
         };
 
-        // Each cause is a link.
+        // Each cause is a link. A cause has ordinary `orders`, or else `interventions`: commands
+        // that only a sandbox can carry out, such as holding back a message. Those are just quoted.
         for cause in causes {
             let text = match (&cause.orders[..], &cause.interventions[..]) {
                 ([], [order, ..]) => format!("`{order}` was ordered"),
@@ -132,8 +134,8 @@ impl<'a> ChainBuilder<'a> {
         &self.observation.run_log
     }
 
-    /// Adds a link for the event `seq`. If the same link exists already, it keeps the more
-    /// important of the two ranks.
+    /// Adds a link for the event `seq`. If the event has a link with this text already, that link
+    /// gets the more important of the two ranks instead.
     fn add(&mut self, rank: Rank, seq: u64, at: Time, text: String) {
         let mut links_of_event = self.links.range_mut((seq, 0)..=(seq, usize::MAX));
         match links_of_event.find(|(_, (_, link))| link.text == text) {
@@ -255,6 +257,7 @@ impl<'a> ChainBuilder<'a> {
     ) {
         let text = match how {
             Loss::Ended(how) => {
+                // If a cause ended the server, its link comes first, and "that" refers to it.
                 let what = if self.ends.contains(&at) {
                     format!("{server}'s leadership of term {term} ended with that")
                 } else {
@@ -387,9 +390,14 @@ impl<'a> ChainBuilder<'a> {
         // for its candidacy before the request was sent, rather than before the refusal.
         let sent = request.and_then(|request| self.sending(request));
 
-        // A voter gives the reason `JustStarted` in two cases: just after its start, and while more
-        // than one leader may rely on it not to vote. The second case applies if the voter has
-        // heard from a leader since it started, and only then is `leader_message` set.
+        // A server that hears from a leader promises to elect no other for a while. It refuses with
+        // `JustStarted` if it cannot name the one leader that has its promise:
+        //
+        // - The voter has just started, and may have made a promise before that.
+        // - The voter has made promises to more than one leader.
+        //
+        // In the second case, the voter has heard from a leader since it started. `leader_message`
+        // is that message, and is `None` in every other case.
         let started = self.event_before(seq, |event| *event == Event::Started(voter));
         let leader_message = self.last_heard(voter, None, seq).filter(|message| {
             reason == VoteRefusal::JustStarted
@@ -435,6 +443,7 @@ impl<'a> ChainBuilder<'a> {
                     self.add(Rank::Near, event.seq, event.at, format!("{voter} started{disk}"));
                 }
             }
+            // The voter itself leads, or the candidate's term is too old. The refusal says it all.
             VoteRefusal::LeaderAlive(_) | VoteRefusal::StaleTerm => {}
         }
     }

@@ -3,7 +3,8 @@
 //! in an answer to `why`, and each event is a *link*.
 //!
 //! A `seq` is a sequence number in the run log, the record of a run's events and messages. An
-//! *order* is a console command such as `heal`. Section numbers refer to the Raft paper.
+//! *order* is a console command such as `heal`. A link's `Rank` decides which links are kept if
+//! there are too many: `End` before `Far`. Section numbers refer to the Raft paper.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +24,8 @@ impl ChainBuilder<'_> {
             return;
         };
 
-        // Add how far the entry was replicated, and how a leader was elected without it.
+        // Add how far the entry was replicated, and how a leader was elected without it. That is
+        // the leader from which the server has last heard, whose message caused the overwrite.
         let holders = self.explain_spread(entry, seq);
         let leader_message = self.last_heard(server, None, seq);
         if let Some(record) = leader_message {
@@ -71,7 +73,9 @@ impl ChainBuilder<'_> {
             let text = format!("{author} appended {entry}, as the leader of term {}", entry.term);
             self.add(Rank::End, first.seq, first.at, text);
 
-            // The author could replicate the entry only until its role changed.
+            // Explain what kept the entry from the servers that lack it. The author could send the
+            // entry only until it changed its role or went down. `end` is exclusive, so add 1 to
+            // include that event. Here, `links` are network links: pairs of sender and receiver.
             let ends_leadership =
                 |it: &&Record<Event>| it.seq > first.seq && it.what.changes() == Some(author);
             let end =

@@ -31,15 +31,18 @@ impl EntryWatch {
     /// Processes a fact from a sandbox's server, and returns the resulting events.
     pub(super) fn see_fact(&mut self, fact: &Fact<'_>) -> Vec<Event> {
         match *fact {
+            // `disk.base` is the position just before the first entry of `disk.log`.
             Fact::Started { server, disk } => {
                 self.set(server, self.term_among(disk.base.index.next(), disk.log))
             }
+            // A write replaces the log from `first` on, so a later `first` leaves the index alone.
             Fact::WroteEntries { server, first, entries, .. } if first <= self.index => {
                 self.set(server, self.term_among(first, entries))
             }
             Fact::WroteSnapshot { server, last_included, .. } => {
                 self.set(server, self.term_among(last_included.index.next(), &[]))
             }
+            // The first server that commits the index reveals which entry is committed there.
             Fact::Committed { server, index } if index >= self.index => {
                 self.committed = self.committed.or(self.terms.get(&server).copied());
                 Vec::new()

@@ -4,6 +4,10 @@
 //!
 //! An *order* is a console command that acts on the cluster, such as `crash 2`. A *step* is one
 //! item of the session's timeline, and may give several orders.
+//!
+//! A trace does not show the entries in the servers' Raft logs. For a question about an overwritten
+//! entry, the run log therefore follows one *watched index*, and records every change of the entry
+//! that a server has there.
 
 mod entry;
 
@@ -121,7 +125,7 @@ pub(super) enum Event {
         entry: Position,
     },
     /// A server discarded its entry at the watched index. `by` is the entry that replaced it, if
-    /// any.
+    /// any. `committed` says whether the discarded entry was committed, which Raft must prevent.
     Overwritten {
         server: ServerId,
         entry: Position,
@@ -254,7 +258,7 @@ impl RunLog {
     }
 
     /// Returns how many steps of the timeline had begun or been skipped before this sequence
-    /// number.
+    /// number. That is the index of the last step that began, plus one.
     pub fn steps_before(&self, seq: u64) -> usize {
         let steps = self.events().take_while(|event| event.seq < seq);
         let begun = steps.filter_map(|event| match event.what {
@@ -377,6 +381,8 @@ impl RunLog {
                 return;
             }
             TraceKind::Started { server, .. } => {
+                // `Term(0)` is a placeholder. Only the terms of leaders are ever compared, to find
+                // the newest leader.
                 self.roles.insert(server, (RoleKind::Follower, Term(0)));
                 Event::Started(server)
             }
@@ -448,9 +454,9 @@ impl RunLog {
             _ => return,
         };
 
-        // Replace `leader` and `followers` with server IDs, except in a disk fault. Such an order
-        // affects only those servers of a group whose disks can have the fault, so a list of the
-        // whole group would be wrong.
+        // Replace `leader` and `followers` with server IDs, except in a disk fault. A disk fault
+        // for `followers` skips any follower whose disk cannot have that fault, so a list of all
+        // followers could name servers that were not affected.
         if !matches!(order, Order::DiskFault { .. }) {
             for servers in order.servers_mut() {
                 self.resolve(servers);

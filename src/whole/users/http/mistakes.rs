@@ -105,9 +105,9 @@ impl User<'_> {
         self.expect(&curl, None, "page_is_served").await
     }
 
-    /// Sends a request, which must be refused with `code`, or succeed if `code` is `None`.
-    /// Otherwise returns a violation of `property`. A failure that a fault can cause is always
-    /// accepted.
+    /// Sends a request, and checks that it is refused with `code`, or that it succeeds if `code` is
+    /// `None`. An outage or an unknown outcome is accepted too, because an injected fault can cause
+    /// those. Any other outcome is a violation of `property`.
     async fn expect(&mut self, curl: &Curl, code: Option<&str>, property: &'static str) -> Check {
         let call = self.begin(curl);
         let outcome = self.send(curl).await?.map(|response| response.status());

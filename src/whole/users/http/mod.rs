@@ -61,7 +61,8 @@ struct User<'a> {
     last_name: Option<String>,
     /// The user's deadline, measured from the start of the run. No new call begins after it.
     leaves_at: Duration,
-    /// The oldest log index whose state a stale read may see.
+    /// The oldest log index whose state a stale read may see. It is 0, which allows any state,
+    /// unless the user reads from a server that is known to have caught up.
     oldest: u64,
     /// Whether the faults were over and the cluster was healthy when the current call began.
     began_healed: Cell<bool>,
@@ -109,6 +110,7 @@ pub(crate) async fn uploader(cluster: &Cluster, rng: &mut Rng) -> Check {
 /// Runs three users at once, while the network keeps resetting connections during the servers'
 /// responses.
 pub(crate) async fn lose_answers(cluster: &Cluster, rng: &mut Rng) -> Check {
+    // The number is the probability of a reset. The fault lasts until `_fault` is dropped.
     let effect = Effect::Reset(*rng.pick(&[0.1, 0.3, 0.6]));
     let _fault = cluster.network.one_way(Hosts::SERVERS, Hosts::only(CLIENTS), effect);
     let curl_rng = &mut rng.fork();

@@ -27,7 +27,7 @@ pub(super) enum Failure {
     /// The request had no effect, and was refused with this error code. Some state of the store
     /// during the call must justify the code.
     Refused(String),
-    /// The request has no effect, because of a fault or a full disk.
+    /// The request had no effect, because of a fault or a full disk.
     Outage(String),
     /// The request may have had its effect, or may still have it.
     Unknown(String),
@@ -67,7 +67,10 @@ fn of_refusal(Refusal { status, code, detail, .. }: Refusal) -> Check<Failure> {
     Ok(match status {
         504 => Failure::Unknown(code),
         307 | 408 | 429 | 503 => Failure::Outage(code),
+        // The request's body ended early.
         400 if code == "incomplete" => Failure::Outage(code),
+        // 507 means either full disks, or that a limit of the store is reached. The latter is an
+        // ordinary refusal, which the state of the store must justify.
         507 if detail.contains("disk") => Failure::Outage(code),
         _ => Failure::Refused(code),
     })

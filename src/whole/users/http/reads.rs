@@ -1,6 +1,9 @@
 //! Lets a simulated HTTP user read files and their metadata with the production client. Also
 //! defines, for all HTTP reads, which states of the store a response may reflect. Those states come
 //! from the *history*, the simulation's record of the store after each committed log entry.
+//!
+//! A `Call` stands for one request. `Call::saw` checks that a predicate holds for at least one
+//! state that the store has had since the request began.
 
 use std::cmp::max_by_key;
 use std::fmt::Debug;
@@ -97,8 +100,12 @@ impl User<'_> {
         match (view.at, answer) {
             // A read of the current state must match some state during the call.
             (None, _) => call.saw(answer, |state| explains(state, answer)),
-            // A server may lack the old state if it has skipped that part of the log by installing
-            // a snapshot, or if a file of that state has been replaced since.
+            // The server says that it no longer has the state at `at`. (`http_STATUS` is the code
+            // of a refusal without a body.) Either of two reasons justifies that:
+            //
+            // - Some server knows the entry after `at` only from a snapshot, and so cannot go back
+            //   to the state before that entry.
+            // - A file of the old state has been changed or deleted since.
             (Some(at), Err("history_gone" | "http_410")) => call.saw(answer, |current| {
                 let is_kept = |version| current.files.values().any(|it| it.version() == version);
                 history.was_skipped(at + 1)
@@ -151,6 +158,7 @@ impl User<'_> {
         let pause = self.rng.millis(0..3000);
         let rng = &mut self.rng.fork();
         let mut rival = User::new(self.cluster, rng, Tool::Client);
+        // A user tends to pick the name that it has used last.
         rival.last_name = Some(name.clone());
         try_join!(self.download(&name, options, pause), rival.change_anything()).map(drop)
     }
@@ -197,6 +205,7 @@ impl User<'_> {
                 None => &file.content,
             };
 
+            // A complete body must have all wanted bytes. An outage may cut it off anywhere.
             let is_end_explained = match &body_outcome {
                 Ok(()) => received.len() == wanted.len(),
                 Err(Failure::Refused(code)) => code == "changed" && latest.file(name) != Some(file),

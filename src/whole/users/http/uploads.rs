@@ -1,5 +1,9 @@
 //! Lets a simulated HTTP user run multipart uploads: out of order, with parts that are replaced or
 //! left out, and with interruptions. Some uploads are never finished.
+//!
+//! Each outcome is checked against the *history*, the sequence of states that the committed log has
+//! produced. `Change::account` does that for a change, and `account_for_read` for a read.
+//! `User::make` both sends a change and checks it.
 
 use std::collections::BTreeMap;
 
@@ -23,6 +27,7 @@ impl User<'_> {
         let put =
             Action::Put { content: self.rng.bytes(size), attributes: self.random_attributes() };
         let mut change = Change::new(&names::name(self.rng), put);
+        // `false` means that the request does not need an existing file.
         change.condition = self.random_condition(&change.name, false);
 
         // Make the first attempt, and check its outcome.
@@ -76,7 +81,8 @@ impl User<'_> {
                     // Forget the parts, so that no second completion names the same ones. Without
                     // an idempotency key, the server would treat that as a retry of the first.
                     sent.clear();
-                    // Multipart files are rare, so make more requests about this one.
+                    // Multipart files are rare, so make more requests about this one. Setting
+                    // `last_name` makes the random requests likely to pick it.
                     for _ in 0..3 {
                         self.last_name = Some(name.clone());
                         self.change_anything().await?;
@@ -107,6 +113,7 @@ impl User<'_> {
         let left_out = usize::from(omits_first_part);
         let (parts, contents): (Vec<_>, Vec<_>) = sent.values().skip(left_out).cloned().unzip();
         let name = upload.name.clone();
+        // `false` means that the request does not need an existing file.
         let condition = self.random_condition(&upload.name, false);
         let action = Action::Complete { upload, parts, content: contents.concat().into() };
         Change { name, condition, action }

@@ -28,7 +28,9 @@ pub(crate) async fn check_abandoned_upload(cluster: &Cluster, rng: &mut Rng) -> 
         return Ok(());
     }
 
-    // Abandon an upload. Its random size identifies it in the list of uploads.
+    // Abandon an upload, by dropping its handle `staged` without putting it into a file. The size
+    // exceeds one chunk, because the client would not send a smaller upload ahead of the put. The
+    // size is also random, and so identifies the upload in the list of uploads.
     let observer = connect(cluster, rng).await;
     let program = connect(cluster, rng).await;
     let size = CHUNK_BYTES as u64 + rng.range(1..CHUNK_BYTES as u64);
@@ -43,7 +45,8 @@ pub(crate) async fn check_abandoned_upload(cluster: &Cluster, rng: &mut Rng) -> 
         drop(program);
         sleep(IDLE_UPLOAD_TIMEOUT).await;
     } else {
-        // A client discards its abandoned uploads when it makes its next change.
+        // A client discards its abandoned uploads when it makes its next change. Any change will
+        // do, even one that is refused.
         _ = program.delete("no such file").await;
     }
 

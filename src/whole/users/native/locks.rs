@@ -5,6 +5,10 @@
 //! log has produced. Two checks together show that the lock never has two holders: the lock is
 //! granted only while it is free, and it does not expire while the client's `Lock` guard considers
 //! it held. `users/locks.rs` makes the same checks over HTTP.
+//!
+//! The methods of `Call` look at the history since the call began. `saw` requires a state that
+//! explains a response, and `changed` requires a *transition*, the step from one state to the next.
+//! `may_change` and `may_change_many` permit transitions without requiring them.
 
 use jangada_engine::{Client, ClientError, Holder, Lock};
 use jangada_files::{Attributes, LockToken, Refusal};
@@ -39,13 +43,15 @@ pub(crate) async fn rival(cluster: &Cluster, rng: &mut Rng) -> Check {
         ensure!(!is_refused || !is_held, "failed_call_holds_no_lock", "{}", call.what);
 
         // If an attempt took the lock and the lock has ended since, a retry takes it again. So
-        // allow the call to have taken the free lock any number of times.
+        // allow the call to have taken the free lock any number of times. Unless `is_refused`, a
+        // delayed retry may even take the lock after the call has returned.
         call.may_change_many(is_refused, move |name, before, after| {
             name == NAME && before.is_none() && after.is_some_and(&is_own)
         });
         let Ok(lock) = taken else { continue };
 
-        // The token must be the index of the entry that granted the lock.
+        // The token must be the index of the entry that granted the lock. `record` checks that the
+        // token was never given out before.
         let token = lock.token();
         call.changed(token, |it| it.after.index == token.index() && holds(&it.after, token))?;
         record(cluster, token)?;
@@ -84,6 +90,7 @@ async fn write_fenced(
         holds(&transition.before, token) && transition.writes(name, &bytes).is_some()
     });
 
+    // `checked` is the result of checking a successful put, or else the error of the put.
     // `LockLost` is correct only if the token did not hold the lock at some time during the call.
     checked.unwrap_or_else(|error| match error {
         ClientError::Refused(Refusal::LockLost { .. }) => call.saw(error, |it| !holds(it, token)),
@@ -99,6 +106,7 @@ async fn observe(cluster: &Cluster, client: &Client, rng: &mut Rng) -> Check {
         client.holders("locks/").await.unwrap_or_default()
     } else {
         let next = timeout(rng.millis(0..1000), client.next_holder(NAME, None)).await;
+        // A timeout or an error leaves no holder to check.
         next.into_iter().flatten().collect()
     };
     holders.iter().try_for_each(|holder @ Holder { name, value, token, .. }| {

@@ -34,7 +34,8 @@ use crate::violation::{Check, Violation};
 pub(crate) use abandoned::check_abandoned_upload;
 pub(crate) use locks::rival;
 
-/// The kinds of call that the program makes. `join` is a multipart upload.
+/// The kinds of call that the program makes. `load` creates a file only if its name is free,
+/// whereas `put` also overwrites. `join` is a multipart upload.
 const VERBS: [&str; 11] = [
     "load",
     "put",
@@ -60,6 +61,7 @@ pub(crate) async fn program(cluster: &Cluster, rng: &mut Rng) -> Check {
         sleep(rng.millis(0..300)).await;
         // After the faults have ended, an outage is suspicious. The exception is a change of
         // members, because the client cannot reach a leader whose address it was not given.
+        // `doubt_outage` reports a violation, unless something like an election explains the error.
         let was_healed = cluster.is_healed() && cluster.machines().len() == known_servers;
         if let Some(error) = make_call(cluster, &client, rng).await?
             && was_healed
@@ -248,6 +250,7 @@ fn check_refusal(
         Refusal::NameExists { .. } => state.file(name).is_some(),
         Refusal::BadName { .. } => FileName::new(name).is_err(),
         Refusal::FileTooLarge { .. } | Refusal::StoreFull { .. } | Refusal::TooManyFiles { .. } => {
+            // Accept these only if the simulated operator has lowered the limits in this run.
             cluster.has_happened("lower-limits")
         }
         Refusal::QuotaExceeded { bytes, .. } => state.exceeds_quota(written_name, *bytes),

@@ -2,8 +2,14 @@
 //! CORS preflights. Each function returns an `Operation`: a request, together with the responses
 //! that are correct for it.
 //!
-//! `refuses` gives the error that a state of the store requires, `answers` the reply of a read, and
-//! `makes` the change and the reply of a write. `now` is always the latest state of the store.
+//! These methods of `Operation` specify the correct responses:
+//!
+//! - `refuses` and `refuses_if` give the error that a state of the store requires.
+//! - `may_refuse_if` gives an error that a state permits, but does not require.
+//! - `answers` gives the reply to a read in a state.
+//! - `makes` recognizes the change that a write must cause, and gives the reply to the write.
+//!
+//! `now` is always the latest state of the store.
 
 use std::time::Duration;
 
@@ -50,6 +56,7 @@ pub(super) fn post(rng: &mut Rng) -> Operation {
     post.request.body = content.clone();
 
     post.refuses_if((400, "EntityTooLarge"), move |_| size > most_bytes);
+    // The store's limit for one file and the bucket's quota apply too.
     post.needs_size(move |_| Some(size as u64));
 
     let mut attributes = Attributes::default();

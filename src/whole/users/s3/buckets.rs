@@ -2,6 +2,14 @@
 //! their defaults. Each function returns an `Operation`: a request, together with the responses
 //! that are correct for it.
 //!
+//! These methods of `Operation` specify the correct responses:
+//!
+//! - `refuses` and the `needs_` methods give the errors that a state of the store requires.
+//! - `answers` gives the reply for a state in which the request succeeds without a change.
+//! - `makes` recognizes the *transition*, the step from one state to the next, that the request
+//!   must cause, and gives the reply for it.
+//! - `may_also` permits a further transition as a side effect of each attempt.
+//!
 //! A bucket's *record* is the empty file `BUCKET/`, which keeps an empty bucket in existence.
 
 use std::collections::BTreeSet;
@@ -106,6 +114,7 @@ fn list(rng: &mut Rng, key: &AccessKey) -> Operation {
     let limit = rng.range(1..4) as usize;
     let after = *rng.pick(&["", "", BUCKET]);
     let readable = [&*key.read, &key.write, &key.admin].concat();
+    // The name of `SMALL_BUCKET` begins with that of `BUCKET`, so the prefix selects both.
     let mut list = Operation::new(Method::GET, "");
     list.request.parameter("prefix", BUCKET).parameter("max-buckets", limit);
     list.request.parameter("continuation-token", after);

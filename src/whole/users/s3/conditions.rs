@@ -67,6 +67,7 @@ impl Conditions {
     /// object, or `None` if it is missing.
     pub(super) fn refusal(&self, file: Option<&File>) -> Option<Refusal> {
         let Some(file) = file else {
+            // Every header but `If-None-Match` requires the object to exist.
             let needs_file = self.is.is_some() || matches!(self.is_not, Some(Version::Until(_)));
             return needs_file.then_some(NO_SUCH_KEY);
         };
@@ -111,7 +112,8 @@ pub(super) fn random_etag(rng: &mut Rng, current: Option<&File>) -> String {
 
 impl Operation {
     /// Sometimes adds preconditions on `object` to a write, and requires a refusal if they fail.
-    /// `now` is the latest state of the store, and `prefix` goes before each header name.
+    /// `now` is the latest state of the store. `prefix` goes before each header name, as in
+    /// `x-amz-copy-source-if-match`.
     pub(super) fn random_conditions(
         &mut self,
         rng: &mut Rng,

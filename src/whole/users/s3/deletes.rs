@@ -74,6 +74,7 @@ impl User<'_> {
         let generate = if self.rng.chance(0.7) { delete_object } else { delete_objects };
         let operation = generate(self.rng, &now, bucket);
         let has_succeeded = self.call(operation).await?.is_some();
+        // If the run has filled a disk, there may have been no space for the record.
         if !has_succeeded || self.cluster.has_happened("fill-disk") {
             return Ok(());
         }
@@ -150,10 +151,13 @@ fn with_deletions(
 ) -> Operation {
     let bucket = deletions[0].object.bucket;
     let all = deletions.clone();
+    // Each attempt may also create the bucket's record, in a log entry of its own.
     operation.may_also(move |it| creates_record(it, bucket));
     let reply_without_effect = move |state: &State| {
         (!all.iter().any(|it| it.has_effect(state))).then(|| reply(&all, state))
     };
+    // `answers` covers the states in which there is nothing to delete. `makes` recognizes the
+    // transition, from one state to the next, that makes the deletions.
     operation.answers(reply_without_effect).makes(move |transition| {
         let effective = deletions.iter().filter(|deletion| deletion.has_effect(&transition.before));
         let is_requested_change = !transition.names.is_empty()

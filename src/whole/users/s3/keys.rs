@@ -21,6 +21,7 @@ struct Issued(RefCell<Vec<AccessKey>>);
 
 /// Creates a key, or reuses another user's key. Returns `None` if the cluster cannot create one.
 pub(super) async fn obtain(cluster: &Cluster, rng: &mut Rng) -> Check<Option<AccessKey>> {
+    // `lasting` returns a value that all users share, and that survives the loss of the cluster.
     let issued = cluster.lasting::<Issued>();
     let has_keys = !cluster.history.latest().access_keys.is_empty();
     if has_keys && !issued.0.borrow().is_empty() && rng.chance(0.3) {
@@ -57,7 +58,8 @@ pub(super) async fn obtain(cluster: &Cluster, rng: &mut Rng) -> Check<Option<Acc
     Ok(created.ok())
 }
 
-/// Revokes a key, lists the remaining keys, and checks both responses against the history.
+/// Revokes a key, and lists the remaining keys. Checks both responses against the history, the
+/// sequence of states that the committed log has produced.
 pub(super) async fn revoke(cluster: &Cluster, rng: &mut Rng, key: &AccessKey) -> Check {
     let client = cluster.client(rng);
     let exists = |state: &State| state.access_keys.iter().any(|it| it.id == key.id);

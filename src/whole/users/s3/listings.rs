@@ -42,8 +42,9 @@ struct Page {
     limit: usize,
     /// Whether the request asks for URL-encoded keys.
     is_encoded: bool,
-    /// The position after which the page begins: the last listed key, and its upload ID. An item
-    /// that is not an upload has the ID `Uuid::max()`.
+    /// The position after which the page begins: the last listed key, and its upload ID. The ID
+    /// orders several uploads with the same key. An item that is not an upload has the ID
+    /// `Uuid::max()`, so that the next page begins with a later key.
     after: (String, Uuid),
     /// The names and values of the query parameters that convey `after` to the server. From the
     /// second page on, the values come from the server's previous reply.
@@ -56,6 +57,7 @@ impl User<'_> {
         let rng = &mut *self.rng;
         let kind = *rng.pick(&[Kind::Version1, Kind::Version2, Kind::Versions, Kind::Uploads]);
         let start = if rng.chance(0.2) { names::key(rng) } else { String::new() };
+        // The query parameter that makes the first page begin after the key `start`.
         let parameter = if kind == Kind::Version2 { "start-after" } else { kind.marker().0 };
         let mut page = Page {
             kind,
@@ -133,6 +135,7 @@ impl Page {
         // after it: with the delimiter `/`, both `dir/a` and `dir/b` become the common prefix
         // `dir/`.
         let listed = all.into_iter().filter_map(|(name, id)| {
+            // `record` returns `BUCKET/`, so this also drops the files of other buckets.
             let key = name.strip_prefix(&record(self.bucket))?;
             Some(match key.strip_prefix(self.prefix)?.split_once(self.delimiter) {
                 Some((_, rest)) if !self.delimiter.is_empty() => {

@@ -134,6 +134,9 @@ impl User<'_> {
     }
 
     /// Carries out an operation, and checks its outcome. Returns the reply if it has succeeded.
+    ///
+    /// The run fails if a file changes and no call accounts for that. So the `allow_` methods tell
+    /// the history which changes this call may have caused, without requiring them.
     async fn call(&mut self, operation: Operation) -> Check<Option<Reply>> {
         let cluster = self.cluster;
         let request = &operation.request;
@@ -143,7 +146,8 @@ impl User<'_> {
         let reply = invocation.send(cluster, self.rng, request).await;
         operation.allow_side_effects(&call, invocation.attempts);
 
-        // Without a final reply, the request may still take effect at any time.
+        // If the retries have ended without a definite reply, the request may still take effect, at
+        // any log index up to `u64::MAX`.
         let Some(reply) = reply else {
             // Once the cluster has healed from its faults, retries must succeed. A request that is
             // sent only once may still fail, because of a concurrent write.
@@ -167,7 +171,8 @@ impl User<'_> {
             _ => {}
         }
 
-        // Check the reply, and keep some writes to send them again later.
+        // Check the reply, and keep some writes to send them again later. That is safe only if the
+        // store remembers the write's outcome, and the request has an ID that identifies a retry.
         operation.judge(&call, &self.key.id, &reply)?;
         if operation.is_remembered && invocation.has_id() && self.rng.chance(0.4) {
             self.repeats.push(Repeat { call, operation, invocation, first: reply.clone() });
@@ -201,7 +206,8 @@ impl User<'_> {
 
     /// Returns whether a retry was refused because no server can check its signature.
     ///
-    /// That happens if the user's key is revoked and the cluster's S3 secret has been rotated.
+    /// That happens if the user's key is revoked and the cluster's S3 secret has been rotated. A
+    /// server needs the S3 secret with which a key was created to check that key's signatures.
     /// After a rotation, the previous secret is valid only for the keys that were created with it.
     /// For a revoked key, the store no longer records which secret that was.
     fn is_unverifiable(&self, reply: &Reply) -> bool {

@@ -10,8 +10,11 @@
 //! - `may_refuse_if` gives an error that a state permits, but does not require.
 //! - `answers` gives the reply of a request that succeeds without changing the store.
 //! - `makes` recognizes the transition that the request causes, and gives the reply for it.
+//! - `may_also` permits a further transition, such as the creation of a bucket's marker file.
 //!
-//! A reply is correct if some state or transition during the call explains it.
+//! A reply is correct if some state or transition during the call explains it. Conversely, the run
+//! fails if a file changes and no call accounts for that. So the `allow_` methods tell the history
+//! which transitions a call may have caused.
 
 use std::rc::Rc;
 
@@ -123,11 +126,13 @@ impl Operation {
     /// quota may be refused. The history checks separately that no quota is ever exceeded.
     pub(super) fn needs_size(&mut self, size: impl Fn(&State) -> Option<u64> + 'static) {
         let size = Rc::new(size);
+        // The quota is that of the request's own bucket, which comes first in `rights`.
         let (bucket, _) = self.requirements.rights[0];
         let size_for_quota = Rc::clone(&size);
         self.may_refuse_if((403, "QuotaExceeded"), move |state| {
             size_for_quota(state).is_some_and(|added| state.exceeds_quota(bucket, added))
         });
+        // `None` is less than any `Some`, so a state with nothing to write never exceeds the limit.
         let exceeds = move |state: &State| size(state) > Some(state.usage.capacity.file_bytes);
         self.refuses_if((400, "EntityTooLarge"), exceeds);
     }
@@ -171,6 +176,8 @@ impl Operation {
     pub(super) fn spoil(&mut self, rng: &mut Rng) {
         let request = &mut self.request;
         let refusals: &[Refusal] = if request.method.is_safe() || rng.chance(0.2) {
+            // Sign with a clock that is an hour behind. The signature then counts as skewed, or as
+            // expired if the URL is presigned.
             request.clock_lag = 3600;
             &[(403, "RequestTimeTooSkewed"), ACCESS_DENIED]
         } else if let Some(checksum) = &mut request.checksum {
@@ -186,6 +193,7 @@ impl Operation {
         for refusal in refusals {
             self.refuses_if(*refusal, |_| true);
         }
+        // The server may refuse this request without recording the outcome for a retry.
         self.is_remembered = false;
     }
 
@@ -208,11 +216,13 @@ impl Operation {
         let key_refusal = requirements.refusal_of_key(&states[0], key);
         let explains = |state: &State| {
             let is_public = self.downloads.as_ref().is_some_and(|it| it.is_public(state));
+            // A key that exists but lacks the right may still download a public object.
             let is_authorized = key_refusal.is_none_or(|it| it == ACCESS_DENIED && is_public);
             is_authorized
                 && requirements.rules.iter().all(|rule| rule(state).is_none())
                 && (self.answer)(state).is_some_and(|it| reply.matches(&it))
         };
+        // A request that never changes the store has no other way to succeed.
         let Some(effect) = &self.effect else { return call.saw(reply, explains) };
         if states.iter().any(|state| explains(state)) {
             // This write may have succeeded without a change, but it may also have made one. The
@@ -252,8 +262,8 @@ impl Operation {
     /// `since` has the transitions since the call began. Only an `is_unique` request can be
     /// checked.
     ///
-    /// The history detects a duplicate by itself only if a file changes, which an uploaded part,
-    /// for example, does not cause.
+    /// This check is for requests that change no file, such as the upload of a part. If a file
+    /// changes twice, the history detects the duplicate by itself.
     pub(super) fn check_applied_once(&self, since: &[Rc<Transition>], reply: &Reply) -> Check {
         if !self.is_unique {
             return Ok(());
@@ -288,6 +298,8 @@ impl Requirements {
         let Some(key) = state.access_keys.iter().find(|key| key.id == id) else {
             return Some((403, "InvalidAccessKeyId"));
         };
+        // The key has the higher of its access to this bucket and its access to all buckets (`*`).
+        // No access is `None`, which is less than any `Some`.
         let granted = |bucket: &str| key.grants.get(bucket).max(key.grants.get("*"));
         let lacks_right = self.rights.iter().any(|(bucket, access)| granted(bucket) < Some(access));
         lacks_right.then_some(ACCESS_DENIED)

@@ -56,6 +56,7 @@ impl Wanted {
         let size = file.size();
         let range = match self {
             Self::Whole => return Ok(0..size),
+            // An object that was not uploaded in parts counts as a single part.
             Self::Part(1) if file.parts.is_empty() => return Ok(0..size),
             Self::Part(number) => {
                 let part = file.parts.get(number - 1).ok_or((416, "InvalidPartNumber"))?;
@@ -86,6 +87,7 @@ pub(super) fn get(rng: &mut Rng, now: &State) -> Operation {
     let object = Object::random_from(rng, now);
     let is_head = rng.chance(0.25);
     let mut get = Operation::on(if is_head { Method::HEAD } else { Method::GET }, &object);
+    // This tells the model that the key needs no right to the bucket if the object is public.
     get.downloads = Some(object.clone());
 
     // Choose the bytes to read, and the options of the request.
@@ -177,7 +179,8 @@ fn with_read_outcome(
     operation.needs_object(&object);
 
     // Compute the reply or the error for a state. The result is `None` if the object is missing,
-    // which `needs_object` covers.
+    // which `needs_object` covers. The object must match `conditions.is`, such as `If-Match`. If it
+    // matches `conditions.is_not`, such as `If-None-Match`, the reply is 304 (Not Modified).
     let outcome_in = move |state: &State| {
         let file = state.file(&object.name)?;
         let outcome = if conditions.is.iter().any(|it| !it.includes(file)) {

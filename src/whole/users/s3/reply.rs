@@ -119,10 +119,11 @@ impl Reply {
         self.status == first.status && names.all(|it| it == "content-length" || is_alike(it))
     }
 
-    /// Returns whether `field` is a checksum that is missing from the reply to a retry, which is
-    /// allowed. The outcome that the store keeps for retries does not include the checksum of a
-    /// copied or multipart object, so a retry gets that checksum only while the object still
-    /// exists.
+    /// Returns whether this reply lacks `field`, and is allowed to. Only the reply to a retry may
+    /// lack a field, and only a checksum.
+    ///
+    /// The store keeps the outcome of a write for its retries, but without the checksum of a copied
+    /// or multipart object. So a retry gets that checksum only while the object still exists.
     fn omits(&self, field: &str) -> bool {
         self.is_to_retry && field.starts_with("Checksum") && self.all(field).is_empty()
     }
@@ -160,6 +161,8 @@ fn read_elements(document: &str, fields: &mut Fields) {
     // The text after the latest opening tag. If a closing tag comes next, the element has no
     // children, and this text is its value.
     let mut leaf = None::<&str>;
+    // Pair each tag with the text after it: `<Key>a</Key>` yields `("Key", "a")` and `("/Key",
+    // "")`.
     let tags = document.split('<').filter_map(|it| it.split_once('>'));
     // The first two tags are the declaration and the root.
     for (tag, text) in tags.skip(2) {

@@ -65,10 +65,15 @@ pub(super) struct Invocation {
 /// How a request is signed. All methods use Signature Version 4, unless their name says version 2.
 #[derive(Clone, Copy, Debug)]
 enum Signing {
+    /// The signature is in the `Authorization` header, and covers the body.
     Header,
+    /// Like `Header`, but the signature does not cover the body.
     UnsignedPayload,
+    /// The signature is in the query of the URL.
     Presigned,
+    /// The body is sent in `aws-chunked` encoding, with a signature for each chunk.
     SignedChunks,
+    /// The body is sent in `aws-chunked` encoding, with only a checksum at its end.
     UnsignedChunks,
     Version2,
     PresignedVersion2,

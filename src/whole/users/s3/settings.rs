@@ -59,12 +59,17 @@ fn set(now: &State, bucket: &'static str, is_admin: bool, setting: Setting) -> O
     };
     let is_already_set = changes_nothing.clone();
 
+    // Specify the errors, and then the change of the settings. `has_settings` says whether a
+    // state's feature level supports bucket settings.
     set.may_refuse_if(NOT_IMPLEMENTED, |state| !state.has_settings());
     set.refuses_if(ACCESS_DENIED, move |state| !is_admin && !changes_nothing(state));
     set = set.makes(move |it| {
         it.configures(bucket, &*expected_change).then(|| Expected::status(status))
     });
+    // Only a request that is allowed to change the settings leaves its outcome in the store, so
+    // that a retry gets the same reply.
     set.is_remembered = is_admin && now.has_settings();
+    // If the setting has the requested value already, the request may succeed without a change.
     set.answers(move |state| is_already_set(state).then(|| Expected::status(status)))
 }
 
@@ -80,7 +85,8 @@ fn policy(rng: &mut Rng, bucket: &str) -> Setting {
     ("policy", Some(document.to_string()), Rc::new(|it| it.public_read = vec![prefix.to_owned()]))
 }
 
-/// Draws an expiry rule whose date is the midnight before the run, or the one after it.
+/// Draws an expiry rule. Its date is usually the midnight before the start of the run (`EPOCH`), so
+/// that the rule is due at once, and otherwise the next midnight.
 fn lifecycle(rng: &mut Rng) -> Setting {
     let date = (EPOCH.as_secs() / DAY + u64::from(rng.chance(0.2))) * DAY;
     let prefix = *rng.pick(&["", "", "a"]);

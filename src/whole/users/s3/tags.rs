@@ -87,8 +87,9 @@ fn with_attribute_change(
         let old = transition.before.file(&object.name)?;
         let new = transition.after.file(&object.name)?;
 
-        // The old ETag must be stored explicitly. A file without a stored ETag derives one from its
-        // revision, which this change increases.
+        // Expect the new attributes to contain the old ETag. A file without a stored ETag derives
+        // one from its revision, and this change increases the revision. So the server can keep the
+        // ETag the same only by storing it.
         let mut attributes = old.attributes.clone();
         attributes.etag = Some(etag(old).trim_matches('"').to_owned());
         change(&mut attributes);
@@ -97,6 +98,8 @@ fn with_attribute_change(
             && (new.uuid, &new.content, &new.attributes) == (old.uuid, &old.content, &attributes);
         is_requested_change.then(|| Expected::status(status))
     });
+    // At a lower feature level, the request never reaches the log, so the store has no outcome to
+    // remember for a retry.
     operation.is_remembered = supports_tags_and_acls;
 
     let succeeds_without_change = is_default && !supports_tags_and_acls;

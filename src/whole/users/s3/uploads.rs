@@ -43,6 +43,7 @@ struct Upload {
     /// Whether the object's checksum is computed from the checksums of its parts, rather than from
     /// its whole content.
     is_composite: bool,
+    /// Whether a completion has been generated already, so that the next one is a repetition.
     has_tried_to_complete: Cell<bool>,
 }
 
@@ -75,8 +76,8 @@ impl User<'_> {
         // Send or copy a few more parts. They may replace each other, but not the large first part.
         for _ in 0..self.rng.range(1..4) {
             let number = *self.rng.pick(&[1, 1, 2, 9999]) + u32::from(is_large);
-            // Sometimes add 16 KiB. A snapshot keeps only larger parts on the disk, where the
-            // simulation can corrupt them.
+            // Sometimes add 16 KiB, so that the simulation can corrupt the part. It corrupts data
+            // on the disk, and a snapshot keeps a part there only if the part exceeds that size.
             let size = names::size(self.rng) + *self.rng.pick(&[0, 0, 0, 16 << 10]);
             let content = self.rng.bytes(size);
             let stored = if self.rng.chance(0.6) {
@@ -98,6 +99,7 @@ impl User<'_> {
             let operation = match self.rng.below(8) {
                 0 => upload.abort(),
                 1 => {
+                    // Resend one of the user's earlier writes, like a delayed retry.
                     self.repeat().await?;
                     continue;
                 }
@@ -161,6 +163,8 @@ impl User<'_> {
         let sent = content.clone();
         let algorithm = upload.algorithm.filter(|_| self.rng.chance(0.8));
         put.request.content(self.rng, content.clone(), algorithm);
+        // If no other call sends this content, the user can check that a retry does not store the
+        // part a second time.
         put.is_unique = content.len() >= UNIQUE_BYTES;
         let put = upload.with_stored_part(put, number, ("etag", Algorithm::header), move |_| {
             Some(sent.clone())
@@ -255,8 +259,9 @@ impl Upload {
                 .then(|| expected.with_checksum(checksum_field, checksum.as_ref()))
         };
 
-        // Replacing a part with an equal one at the same instant leaves the state unchanged, so the
-        // request may also succeed without a transition.
+        // Normally the request causes a transition that changes the part. But if an equal part was
+        // stored at the same instant, even the part's time stays the same, and the state does not
+        // change. So the request may also succeed without a transition.
         let this = Rc::clone(self);
         operation.answers(reply_if_stored.clone()).makes(move |transition| {
             let is_new =
@@ -364,7 +369,8 @@ impl Upload {
             conditions.refusal(state.file(&this.object.name))
         });
 
-        // Each listed part must be stored with its ETag, unless the upload has been completed.
+        // Each listed part must be stored with its ETag. All listed parts were stored earlier, so a
+        // missing one means that the upload has ended. That is an error, unless it was completed.
         for (&number, content) in parts {
             let this = Rc::clone(self);
             let etag = plain_etag(content);
@@ -375,7 +381,8 @@ impl Upload {
         }
     }
 
-    /// Returns whether the object in `state` was created by this upload.
+    /// Returns whether the object in `state` was created by this upload. Such a file has the
+    /// upload's ID as its UUID.
     fn is_completed(&self, state: &State) -> bool {
         state.file(&self.object.name).is_some_and(|it| it.uuid == self.id && !it.parts.is_empty())
     }

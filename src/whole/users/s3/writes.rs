@@ -4,6 +4,9 @@
 //!
 //! A *transition* is the change that one log entry makes. The closure that is passed to `makes`
 //! returns the expected reply if a transition is the requested change, and otherwise `None`.
+//! `answers` gives the reply of a request that succeeds without a change. `refuses` and the
+//! `needs_` methods give the errors that a state requires. For example, `needs_size` applies the
+//! store's size limit and the bucket's quota.
 
 use http::Method;
 use jangada_files::Access;
@@ -123,6 +126,7 @@ pub(super) fn copy(rng: &mut Rng, now: &State) -> Operation {
             None => (old.attributes.etag.clone(), old.attributes.checksum.clone()),
         };
         // The tags come from the source even if the metadata is replaced. The ACL is not copied.
+        // `has_settings` says whether the feature level supports tags and ACLs.
         if transition.before.has_settings() {
             attributes.set_tags(&old.attributes.tags()).ok()?;
             attributes.set_public_acl(false);

@@ -21,8 +21,11 @@ struct Audit<'a> {
     cluster: &'a Cluster,
     /// The watch covers the names that begin with this prefix.
     prefix: String,
-    /// The indexes after which the watch may have begun, in ascending order. A watch "from now" has
-    /// several candidates, and each reported change rules some of them out.
+    /// The indexes after which the watch may have begun, in ascending order.
+    ///
+    /// A watch from a given index has one start. The exact start of a watch "from now" is unknown:
+    /// if the commit index went from 5 to 7 while the watch opened, it is 5, 6 or 7. If that watch
+    /// then reports a change at index 6, only the start 5 remains.
     starts: Vec<u64>,
     /// How many changes the watch has reported.
     seen: usize,
@@ -47,11 +50,12 @@ impl<'a> Audit<'a> {
         let transitions = self.cluster.history.transitions_since(start);
         let changes = transitions.iter().flat_map(|it| &it.after.changes).map(Change::from);
         let is_watched = |name: &String| name.starts_with(&self.prefix);
+        // `from` is the old name of a renamed file. Skip the changes that were reported already.
         changes.filter(|it| is_watched(&it.name) || it.from.iter().any(is_watched)).nth(self.seen)
     }
 
-    /// Returns the next change that the watch must report, even if it began at its latest possible
-    /// start.
+    /// Returns the next change that the watch must report, if any. This assumes the latest possible
+    /// start, which obliges the watch to report the fewest changes.
     fn due(&self) -> Option<Change> {
         self.due_after(*self.starts.last()?)
     }
@@ -80,8 +84,9 @@ impl<'a> Audit<'a> {
         Ok(())
     }
 
-    /// Checks that a server had reason to respond that the changes to be watched are gone. `first`
-    /// is the index up to which the server says that it lacks them, or `None` if it gave no index.
+    /// Checks a server's response that it no longer has the changes which the watch asks for.
+    /// `first` is the index up to which the server says that it lacks changes, or `None` if it gave
+    /// no index.
     ///
     /// A run has too few changes for a server to discard old ones. So a server can lack a change
     /// only if it has skipped that log entry by starting from a snapshot.
@@ -90,7 +95,8 @@ impl<'a> Audit<'a> {
         let start = self.starts[0];
         self.cluster.count("watches whose changes were gone");
 
-        // The indexes after the watch's start that the response may refer to.
+        // Some server must have skipped an entry after the watch's start. If the response has named
+        // an index, it must be that entry.
         let mut candidates =
             (start + 1..=history.committed()).filter(|it| first.is_none_or(|first| first == *it));
         ensure!(

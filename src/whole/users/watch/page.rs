@@ -4,8 +4,14 @@
 //! An `Audit` compares the reported changes with the committed log. In addition, the page checks
 //! that a server does not stall a watch. Unlike a program that uses the production client, the page
 //! knows which server it listens to. When no bytes arrive for a while, the page *probes* that
-//! server with `GET /readyz`. If the probes get no response, the network may just be slow. If they
-//! do while the watch stays behind, the server is at fault.
+//! server with `GET /readyz`. If the probes get no response, the network may just be slow. But if
+//! the server answers the probes and still does not send what it owes, the server is at fault.
+//!
+//! A server owes the page three things:
+//!
+//! - an event ID soon after the watch opens, without which the page could not resume the watch
+//! - every committed change
+//! - the end of the stream if the server stays unready, so that the page moves to another server
 
 use std::time::Duration;
 
@@ -28,8 +34,10 @@ use crate::violation::{Check, Violation, ensure};
 const IDLE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How many probes in a row a server may answer before it has sent the first event ID of a watch.
 const PROBES_WITHOUT_ID: usize = 2;
-/// How many probes in a row a server may answer while a committed change is unreported. That many
-/// probes take at least 10 s, and a server notices within 6 s that it receives no changes.
+/// How many probes in a row a server may answer while a committed change is unreported.
+///
+/// A server that no longer receives changes notices that within 6 s, and must then end the watch.
+/// 20 probes, one for each `IDLE_TIMEOUT`, take at least 10 s, which leaves a margin.
 const PROBES_BEHIND: usize = 20;
 /// How long a server may be unready with a watch still open. An unready server must end its watches
 /// within two seconds, and the rest is a margin.
@@ -153,6 +161,7 @@ impl Page<'_> {
         // An ID promises that all changes up to its index were reported. IDs must never decrease.
         let Some(id) = field("id:") else { return Ok(()) };
         let index = id.split('@').next().and_then(|it| it.parse().ok()).ok_or_else(malformed)?;
+        // `starts` has the indexes after which the watch may have begun. None is beyond an ID.
         audit.starts.retain(|start| *start <= index);
         ensure!(
             !audit.starts.is_empty() && audit.has_reached(index) && self.position <= Some(index),
@@ -168,12 +177,16 @@ impl Page<'_> {
 
     /// Handles a stream that has delivered nothing for `IDLE_TIMEOUT`. Fails if the earlier probes
     /// show that the server is stalling the watch, and otherwise probes the server again.
+    ///
+    /// The page does not read the stream while it probes. So a probe is judged only in the next
+    /// call, when the stream is known to have stayed silent.
     async fn check_idle_stream(
         &self,
         server: &Machine,
         audit: &Audit<'_>,
         probes: &mut Probes,
     ) -> Check {
+        // `due` is the next committed change that the watch has yet to report, if any.
         let due = audit.due();
         let has_id = self.position.is_some();
         ensure!(

@@ -1,5 +1,5 @@
 //! A simulated program that follows the store with the production client's `Watch`, which resumes
-//! by itself after a failure. The program checks each reported change with an `Audit`.
+//! by itself after a failure. An `Audit` compares each reported change with the committed log.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -31,7 +31,10 @@ pub(crate) async fn program(cluster: &Cluster, rng: &mut Rng) -> Check {
     let history = &cluster.history;
     let client = cluster.client(rng).with_timeout(CLIENT_TIMEOUT);
 
-    // A position from the cluster before a disaster, or one beyond the log, must be refused.
+    // First try a position that the cluster must refuse. If a program has watched in this run, but
+    // none in this cluster, a disaster has replaced the cluster. Then resume as a watcher of the
+    // old cluster would: `of_founding` ties the client to the old bootstrap ID. Otherwise,
+    // sometimes try a position far beyond the end of the log.
     let watched_in_run = cluster.lasting::<Watched>();
     let watched_in_cluster = cluster.shared::<Watched>();
     if let (Some(old), None) = (watched_in_run.0.get(), watched_in_cluster.0.get()) {
@@ -43,6 +46,8 @@ pub(crate) async fn program(cluster: &Cluster, rng: &mut Rng) -> Check {
     let prefix = random_prefix(rng);
     let from = random_start(cluster, rng);
     let began = history.committed();
+    // This audit serves only to judge a failure to open the watch. It is created first, because it
+    // notes whether the cluster had healed from its faults before the attempt.
     let audit_of_opening = Audit::new(cluster, &prefix, [from.unwrap_or(began)]);
     let mut watch = match client.watch(from, &prefix).await {
         Ok(watch) => watch,
@@ -62,6 +67,7 @@ pub(crate) async fn program(cluster: &Cluster, rng: &mut Rng) -> Check {
     while cluster.now() < end {
         // Cancelling a wait must not lose a change.
         let waited = timeout(rng.millis(1..3000), advance(&mut watch, &mut audit)).await;
+        // Remember the cluster's bootstrap ID, for a program that starts after a disaster.
         if let Some(founding) = watch.founding() {
             watched_in_run.0.set(Some(founding));
             watched_in_cluster.0.set(Some(founding));
@@ -103,6 +109,7 @@ fn check_failure(error: Error, audit: &Audit<'_>) -> Check {
     match error {
         Error::Gone { first } => audit.check_gone(Some(first))?,
         Error::Refused(refusal) => audit.check_refusal(refusal.status)?,
+        // Any other error must be an outage, in a watch that began before the faults were over.
         _ => {
             ensure!(
                 error.is_outage() && !audit.began_healed,
