@@ -248,6 +248,7 @@ impl ClusterEngine {
     /// Executes a console line, which must be a read-only command.
     fn run_line(&mut self, line: &str, columns: Option<usize>) -> Result<Answer, String> {
         let mut answer = self.show()?;
+        // The transcript collects the console's output. `|| false` never interrupts the line.
         let transcript = Transcript::new(|| false);
         transcript.set_columns(columns);
 

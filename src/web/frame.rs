@@ -86,7 +86,8 @@ fn describe_server(
         snapshot: peer.fetched.is_some(),
     };
 
-    // The recorded votes belong to the current election only if the recorded role is up to date.
+    // Show the votes that a candidate has collected. They come from `past`. If `past` has another
+    // role for the server, it is out of date, and its votes are not those of the current election.
     let is_campaigning = matches!(server.role, Some(RoleKind::Candidate | RoleKind::PreCandidate));
     let shows_votes = is_campaigning && past.role == server.role;
 
@@ -125,12 +126,13 @@ fn describe_server(
     }
 }
 
-/// Describes a server's log for the page. `entries` are its last entries.
+/// Describes a server's log for the page. `entries` are the last entries of that log.
 fn describe_log(server: &ServerStatus, past: &Past, entries: Vec<Entry>) -> Log {
     let raft = server.raft.as_ref();
 
-    // Without the status of the Raft core, for example while the server is down, the log's bounds
-    // are derived from the snapshot and the entries.
+    // `raft` is the status of the Raft core. It is missing while the server is down, for example.
+    // The log's `base`, its last compacted index, is then estimated: it lies before the first of
+    // `entries`, and cannot be after the snapshot. The whole log then counts as durable.
     let snapshot = raft.map_or(server.sizes.snapshot.index, |raft| raft.snapshot);
     let before_entries = entries.first().map_or(snapshot, |first| first.index.previous());
 

@@ -33,7 +33,8 @@ impl Sent {
         let mut fields = fields(from, &message);
         if has_student_servers() {
             // In an exercise, the servers run a student's program, which follows figure 2 of the
-            // paper. Hide the fields that only jangada's own messages have.
+            // paper. Hide the fields that only jangada's own messages have. They come last in
+            // `text`, so cut it off there.
             let extras = [" hint=", " has=", " round="];
             if let Some(start) = extras.iter().find_map(|it| text.find(it)) {
                 text.truncate(start);

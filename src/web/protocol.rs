@@ -3,7 +3,8 @@
 //!
 //! Most responses carry a *frame*, which is everything that the page draws for one moment. The page
 //! narrates a run in *happenings*, which are single sentences. A *talk* is a scenario whose
-//! comments the page presents as slides. Durations are given in milliseconds.
+//! comments the page presents as slides. The *tape* is the timeline at the bottom of the page.
+//! Durations are given in milliseconds.
 
 use std::time::Duration;
 
@@ -71,7 +72,8 @@ pub(crate) enum Request {
         #[serde(default)]
         back: bool,
     },
-    /// Moves to the beginning, or the `end`, of the slide of a talk that has the index `stop`.
+    /// Moves to a slide of a talk, also called a *stop*. `stop` is the slide's index. The move goes
+    /// to the end of the slide if `end` is set, and otherwise to its beginning.
     Stop {
         stop: usize,
         #[serde(default)]
@@ -112,8 +114,8 @@ pub(crate) struct LessonFile {
     pub(crate) text: String,
 }
 
-/// A lesson in the page's menu. A teacher's lesson comes with its file, and with an exam version
-/// that has no solution.
+/// A lesson in the page's menu. For a teacher's lesson, `file` is the text of its file, and `exam`
+/// is that text without the solution. Both are `None` for a built-in lesson.
 #[derive(Serialize)]
 pub(crate) struct ListedLesson {
     #[serde(flatten)]
@@ -289,7 +291,7 @@ pub(crate) struct Frame {
     pub(crate) end: Moment,
     /// The number of lines in the trace so far, and their hash. Equal runs have equal fingerprints.
     pub(crate) fingerprint: Option<String>,
-    /// How many of the tape's orders have begun.
+    /// How many of the tape's `orders`, which are the lines of the scenario, have begun.
     pub(crate) begun: usize,
     /// Whether the last order that has begun is still running.
     pub(crate) busy: bool,
@@ -306,6 +308,7 @@ pub(crate) struct Frame {
     pub(crate) latest: Option<Happening>,
     /// The latest notable happening.
     pub(crate) headline: Option<Happening>,
+    /// An indicator for each safety property.
     pub(crate) lamps: Vec<Lamp>,
     pub(crate) questions: Vec<Question>,
     pub(crate) lesson: Option<Attempt>,
@@ -470,6 +473,7 @@ pub(crate) struct Claim {
     pub(crate) stalled: bool,
     pub(crate) token: Option<u64>,
     pub(crate) ttl: f64,
+    /// The earliest moment at which the lock with this `token` can expire.
     pub(crate) expiry: Moment,
 }
 
@@ -480,6 +484,7 @@ pub(crate) struct Happening {
     pub(crate) server: Option<ServerId>,
     pub(crate) text: String,
     pub(crate) notable: bool,
+    /// The ID of the Raft rule that the server has followed.
     pub(crate) rule: Option<&'static str>,
     pub(crate) transition: Option<Transition>,
 }
@@ -567,7 +572,9 @@ pub(crate) struct Mark {
 pub(crate) struct Caption {
     pub(crate) text: String,
     #[serde(skip_serializing_if = "Option::is_none")]
+    /// The panel of the page that the slide shows, if it names one.
     pub(crate) panel: Option<&'static str>,
+    /// The `expect` lines with which the slide ends.
     pub(crate) expects: Vec<String>,
     pub(crate) from: Moment,
     pub(crate) to: Moment,
@@ -673,8 +680,9 @@ pub(crate) struct Attempt {
     pub(crate) hints_shown: usize,
     /// The letter of the choice that the student predicted first.
     pub(crate) prediction: Option<char>,
-    /// The result that counts: that of the first prediction, of the last check that has passed, or
-    /// else of the last check.
+    /// The result that counts for the student. If the lesson asks for a prediction, it is the
+    /// result of the first prediction. Otherwise it is the result of the last check that has
+    /// passed, or of the last check if none has passed.
     pub(crate) verdict: Option<Verdict>,
     /// The result of the last check or prediction, if that is not the result that counts.
     pub(crate) later: Option<Verdict>,

@@ -108,7 +108,8 @@ pub(crate) fn of_line(
         TraceKind::Scenario { .. } => return None,
         // The orders at time zero only set up the cluster, so they are not narrated.
         TraceKind::OrderIssued { .. } if line.at == Time::default() => return None,
-        // Any other line is quoted from the trace, and is attributed to no server.
+        // Any other line is quoted from the trace, and is attributed to no server. `ServerId(0)` is
+        // only a placeholder, which `server: None` replaces.
         _ => {
             let mut text = trace_text();
             if let Some(first) = text.get_mut(..1) {
@@ -296,8 +297,9 @@ fn sent_append_reply(
             let text = format!("{from} tells {to} that their logs agree up to {index}.");
             routine(from, rule::FOLLOWER_ANSWER, text)
         }
-        // A rejection does not state its cause. If the latest request from `to` had an older
-        // term than this reply, the cause is that stale term, and not a mismatch of the logs.
+        // A rejection does not state its cause, so infer it. `past.heard` has the term of the
+        // latest request from `to`. If that term is older than the reply's, the request was
+        // rejected for its stale term, and not for a mismatch of the logs.
         _ if past.heard.get(&to).is_some_and(|request_term| *request_term < reply.term) => {
             let text =
                 format!("{from} refuses {to} as its leader: it is in term {} already.", reply.term);
@@ -350,6 +352,7 @@ pub(crate) fn of_write(
     lost: Option<Overwritten>,
 ) -> Happening {
     let entries = describe_entries(&written);
+    // `past.just_elected` marks the first write of a new leader, which is its no-op entry.
     let happening = match lost {
         Some(Overwritten { index, term, .. }) => {
             let text = format!(

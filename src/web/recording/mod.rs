@@ -44,7 +44,8 @@ use losses::Losses;
 
 /// How many items the window holds.
 const WINDOW: usize = 100_000;
-/// The time of one in this many items is kept in an index, to find the items around a given moment.
+/// The distance, in items, between two entries of `Incident::times`. That sparse index serves to
+/// find the items around a given moment.
 const DISTANCE: usize = 100;
 
 const READ_ONLY_ERROR: &str = "a recording is read-only and contains no files: use `status`, `members`, `goto`, or `why` \
@@ -54,9 +55,9 @@ const READ_ONLY_ERROR: &str = "a recording is read-only and contains no files: u
 pub(crate) struct Incident {
     /// The directories that hold the recordings.
     folders: Vec<PathBuf>,
-    /// The data for the tape.
+    /// The data for the tape, which is the timeline at the bottom of the page.
     track: Track,
-    /// The time of every [`DISTANCE`]th item.
+    /// A sparse index: `times[i]` is the time of the item with the number `i * DISTANCE`.
     times: Vec<Time>,
     /// When the recording of each server begins.
     begun: BTreeMap<ServerId, Time>,
@@ -184,6 +185,8 @@ impl Incident {
                 return;
             }
 
+            // An item before the window is not stored. It only updates `window.before`, the state
+            // of the servers at the window's beginning, which routine lines do not affect.
             let is_before_window = number < first;
             let kept = match item {
                 Item::Core(node, local) => Some(Kept::State(at, State::of(node, local, at).into())),
@@ -278,8 +281,8 @@ impl State {
     /// in the time of the trace.
     fn of(node: &Node, local: Time, at: Time) -> Self {
         let mut raft = node.status(local);
-        // An initial member starts in recovery, like a server that has lost its disk. Do not show
-        // that as a fault.
+        // An initial member of a new cluster (`may_bootstrap`) has an empty log, and so starts in
+        // recovery, like a server that has lost its disk. Do not show that as a fault.
         raft.recovering &= !node.may_bootstrap();
 
         // Show the last `MAX_ENTRIES` entries, as far as they have not been compacted.
@@ -363,7 +366,8 @@ impl RecordingEngine {
             self.window = self.incident.window_at(time)?;
         }
 
-        // To go backwards, or in a new window, start over from the window's beginning.
+        // To go backwards, or in a new window, start over from the window's beginning. The new
+        // chronicle has not seen the earlier lines, so give it each server's role and term.
         if moves_window || time < self.now {
             self.played = 0;
             self.states = self.window.before.clone();
@@ -395,8 +399,9 @@ impl RecordingEngine {
     /// Returns the moment to which the page's step button moves: the next arrival of a message or
     /// the next notable happening, depending on `stride`. With `back`, it is the previous one.
     ///
-    /// If there is no such moment, returns the edge of the window when stepping by message, and the
-    /// edge of the recording otherwise.
+    /// Arrivals are known only within the window. If it has no further arrival, returns the edge of
+    /// the window. Notable happenings are known for the whole recording. If there is no further
+    /// one, returns the beginning or the end of the recording.
     fn step_target(&self, stride: Stride, back: bool) -> Time {
         let Window { covers, items, .. } = &self.window;
         let arrival = |kept: &Kept| match kept {

@@ -62,6 +62,8 @@ impl Incident {
         let at = status.at;
         let timing = status.timing.unwrap_or_default();
         let mut observation = self.observe(question, at)?;
+        // A question about a lasting state, such as having no leader, also needs the cluster's
+        // status at that moment.
         if !question.is_about_event() {
             observation.statuses.push(status);
         }
@@ -79,6 +81,8 @@ impl Incident {
             found = Symptom::find(question, symptom_time, &observation);
         }
 
+        // In a sandbox, a second run of the same commands can confirm the answer. A recording has
+        // no such confirmation, so pass `None`.
         Ok(match found {
             Ok(symptom) => symptom.into_answer(None, &observation, timing),
             Err(reason) => Answer::not_true(reason),
@@ -91,6 +95,10 @@ impl Incident {
         // `times` has the time of every `DISTANCE`th item, so this approximates the item at
         // `until`.
         let last_number = self.times.partition_point(|at| *at <= until) * DISTANCE;
+
+        // The run log keeps every message that it is given, because the filter below selects them.
+        // For a question about an overwritten entry, it also tracks each server's entry at that
+        // index.
         let keeps_all_messages = true;
         let mut run_log = RunLog::new(keeps_all_messages).watching(question.overwritten_index());
         let mut down = BTreeSet::new();

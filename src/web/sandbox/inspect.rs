@@ -68,8 +68,9 @@ impl Run {
         let violations = present.sandbox().events().timed_violations().into_iter();
         let mut violations: Vec<_> = violations.map(violated).collect();
 
-        // `wall` is a known panic of a server. The run always stops one clock tick before it, so
-        // show the panic as a violation from that tick on.
+        // If a server is known to panic later in this run, `wall` has the time and the cause. The
+        // run stops one clock tick before that time, so the invariant monitor never sees the panic.
+        // Show the panic as a violation once the run has reached that last tick.
         if let Some(wall) = &self.wall
             && status.at >= tick_before(wall.at)
         {
@@ -152,8 +153,9 @@ impl Run {
 
     /// Answers a `why` question.
     pub(super) fn why(&self, inquiry: &AnyInquiry) -> Result<Why, String> {
-        // The explanation replays the run in other sandboxes. Record that the page's sandbox does
-        // not advance, so that a panic in a replay is not attributed to it.
+        // The explanation replays the run in other sandboxes, where a server may panic. The panic
+        // hook must not blame the page's sandbox for that. So tell the hook, through its
+        // thread-local notes, that this request does not advance the page's sandbox.
         rescue::note(|notes| notes.moves = false);
 
         let is_cancelled = || false;
@@ -169,8 +171,9 @@ impl Run {
         Ok(Why { without: self.without(&why.causes)?, ..why })
     }
 
-    /// Returns a scenario for the run up to now without the orders in `causes`, positioned at the
-    /// moment of the first cause. Returns `None` if there are no causes.
+    /// Returns a scenario that shows what would have happened without the orders in `causes`. It
+    /// covers the run up to now, and opens at the moment of the first cause. Returns `None` if
+    /// there are no causes.
     fn without(&self, causes: &[Cause]) -> Result<Option<Script>, String> {
         /// A screen that discards all output.
         struct Unseen;
@@ -182,8 +185,8 @@ impl Run {
         let watcher = || -> Watcher { Box::new(|_, _| {}) };
         let mut replay = Debugger::new(timeline, Rc::new(Unseen), watcher).map_err(text)?;
 
-        // Run the shortened timeline before taking its scenario. Without the causes, other lines
-        // may fail, such as the recovery of a server that has not crashed.
+        // The debugger can write only the lines that it has played, so run the shortened timeline
+        // first. Some lines may now fail, such as the recovery of a server that has not crashed.
         replay.goto(self.now()).map_err(text)?;
         Ok(Some(Script { text: replay.script().map_err(text)?, at, talk: None }))
     }

@@ -68,7 +68,8 @@ impl SandboxEngine {
     pub(crate) fn new(given: Option<Given>, limits: Limits) -> Self {
         let budget = Rc::new(Budget::new(limits));
 
-        // Allow only these files, and abort any run on this thread that exceeds the budget.
+        // Allow only these files, and abort any run on this thread that exceeds the budget. `lines`
+        // is the length of that run's trace.
         let mut files = examples::files();
         files.extend(given.iter().flat_map(|given| given.files.clone()));
         let shared_budget = budget.clone();
@@ -144,8 +145,9 @@ impl SandboxEngine {
         }
     }
 
-    /// Begins a new run. Its source is the first that exists of: the request's text, example or
-    /// lesson, the file from the command line, and the default scenario.
+    /// Begins a new run from the text, the example or the lesson in the request, in that order of
+    /// precedence. If the request has none of them, opens the file from the command line, or else
+    /// the default scenario.
     fn open(&mut self, Open { text, example, lesson, seed, at }: Open) -> Result<Answer, String> {
         let (title, text) = match (text, example, lesson, &self.given) {
             // The text is a lesson file rather than a scenario.
@@ -182,9 +184,13 @@ impl SandboxEngine {
     /// Reopens the run after a request has panicked or timed out, and responds with that request's
     /// error.
     ///
-    /// If a simulated server has panicked, `wall` has the time and the cause, and the reopened run
-    /// stops just before that time. `line` is the console line that was being executed then, if
-    /// any.
+    /// `rescue.script` is the scenario to reopen, with the moment to show. If a simulated server
+    /// has panicked, two more fields matter:
+    ///
+    /// - `rescue.wall` has the time and the cause of the panic. It is called the *wall*, because
+    ///   the run cannot advance past it. The reopened run stops just before that time.
+    /// - `rescue.line` is the typed console line that was being executed, if any. The scenario does
+    ///   not contain this line yet, so it is executed again.
     pub(crate) fn rescue(&mut self, rescue: Rescue) -> Answer {
         let Rescue { title, script, line, wall, error, lessons } = rescue;
         rescue::note(|notes| notes.lessons = lessons);
@@ -192,14 +198,16 @@ impl SandboxEngine {
         self.budget.renew();
 
         let reopen = |script: Script| {
-            // If the typed line causes the panic without any time passing, the run cannot stop
-            // between the line and the panic. Drop the wall then, so that the line is not repeated
-            // either.
+            // The line was typed at `script.at`. If the panic came at that same moment, the run
+            // cannot stop between the line and the panic. In that case, forget the wall and do not
+            // repeat the line, so that the run is as it was before the line.
             let wall = wall.filter(|wall| line.is_none() || wall.at > script.at);
             let run = Run::open(title, &script, wall.clone(), self.budget.clone())?;
             let run = self.run.insert(run);
             if let Some(wall) = wall {
                 if let Some(line) = line {
+                    // `false` starts the line without waiting for its end, which could run into
+                    // the panic again.
                     run.carry_out(&line, false)?;
                 }
                 run.stop_before_panic(wall)?;
@@ -216,7 +224,8 @@ impl SandboxEngine {
 impl Engine for SandboxEngine {
     fn answer(&mut self, request: Request) -> Result<Answer, String> {
         self.budget.renew();
-        // Clear what the previous request has noted about itself.
+        // Clear what the previous request has noted about itself: the scenario that it opened, the
+        // line that it executed, and whether it advanced the sandbox's time.
         rescue::note(|notes| {
             notes.opening = None;
             notes.line = None;

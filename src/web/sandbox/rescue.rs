@@ -59,7 +59,8 @@ pub(super) struct Notes {
     pub(super) line: Option<String>,
     /// The lessons that were loaded in addition to the built-in course.
     pub(super) lessons: Vec<LessonFile>,
-    /// Whether the current request advances time in the `live` sandbox, and in no other.
+    /// Whether the current request advances time in the sandbox that the page shows, and in no
+    /// other sandbox. Only then can a panic be dated by that sandbox's clock.
     pub(super) moves: bool,
     /// The clock and the chronicle (the record of events) of the sandbox that the page shows.
     live: Option<(Clock, Weak<RefCell<Chronicle>>)>,
@@ -146,7 +147,8 @@ impl Budget {
 }
 
 impl Rescue {
-    /// Returns the run as it was before the request that has panicked or was aborted.
+    /// Returns a rescue that undoes the request that has panicked or was aborted. `panic` is the
+    /// panic's message.
     pub(super) fn before(panic: &str) -> Self {
         note(|notes| {
             let error = notes.abort_reason.clone().unwrap_or_else(|| {
@@ -165,7 +167,8 @@ impl Rescue {
         })
     }
 
-    /// Returns the run up to the moment of this panic. The panic hook calls this.
+    /// Returns a rescue that keeps the run up to the moment of the current panic, and has that
+    /// panic as its wall. The panic hook of the WebAssembly build calls this.
     #[cfg_attr(unix, allow(dead_code, reason = "a process unwinds"))]
     pub(crate) fn up_to(panic: &str) -> Self {
         let before = Self::before(panic);

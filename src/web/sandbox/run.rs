@@ -1,17 +1,22 @@
 //! A [`Run`] is the scenario or lesson that is open on the laboratory page. It plays, steps and
 //! jumps through the run with a debugger, and executes typed lines, all within the page's limits.
 //!
-//! The debugger goes back in time by *replaying* the scenario from the start. Its *timeline* is the
-//! list of the scenario's lines, which it calls *steps*. Each replay is recorded in a *chronicle*,
-//! whose *track* is the data that the page draws on the tape. A *frame* is the state of the cluster
-//! at one moment, as the page displays it.
+//! The debugger goes back in time by *replaying* the scenario from the start. These terms describe
+//! what it runs, and what the page shows of that:
+//!
+//! - A *step* is a line of the scenario, and the *timeline* is the debugger's list of all steps.
+//! - A *chronicle* records the events of one replay.
+//! - The *tape* is the time axis at the bottom of the page. The *track* is the part of a chronicle
+//!   from which the tape is drawn.
+//! - A *frame* is the state of the cluster at one moment, as the page displays it.
 //!
 //! A scenario can also be presented as a *talk*, whose slides are called *stops*. A talk may branch
 //! into several *endings*, each of which is run as a scenario of its own (see `talk`).
 //!
 //! In WebAssembly, the panic of a simulated server cannot be caught, so the run must stop just
 //! before it. Such a panic is called the *wall*. The calls of `rescue::note` save what is needed to
-//! reopen the run after a panic or a timeout.
+//! reopen the run after a panic or a timeout. In particular, a method sets `moves` in those notes
+//! before it advances time. That tells the panic hook that the run's clock has the time of a panic.
 
 use std::cell::RefCell;
 use std::path::Path;
@@ -41,22 +46,27 @@ const SLICE: Duration = Duration::from_millis(250);
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) struct Run {
+    /// The console session. It owns the debugger and, in a lesson, the student's attempt.
     pub(super) session: Session,
+    /// The console output that has not been sent to the page yet.
     pub(super) transcript: Rc<Transcript>,
     /// The chronicle of the current replay.
     pub(super) chronicle: Rc<RefCell<Chronicle>>,
     /// The tape data of the earlier replay that got furthest, so that the tape still shows the
     /// future after a rewind.
     pub(super) ahead: Rc<RefCell<Track>>,
+    /// The limits of the run, and the deadline of the current request.
     pub(super) budget: Rc<Budget>,
     pub(super) title: Option<String>,
     /// The scenario that was opened, divided into stops by its comments.
     pub(super) talk: Talk,
-    /// The scenario of the talk's ending that the timeline was made from.
+    /// The scenario from which the timeline was made: the lines of one of the talk's endings.
     ending: String,
     /// Whether the timeline has been changed since it was made from `ending`.
     pub(super) changed: bool,
-    /// The whole timeline as a scenario, as of the last time that the run was at its end.
+    /// The whole timeline as a scenario, from which the run can be reopened. It is normally updated
+    /// only while the run is at the end of its timeline, because the debugger can write only the
+    /// steps that it has played.
     text: String,
     /// The server panic that the run must stop before, if one is known.
     pub(super) wall: Option<Violated>,
@@ -65,7 +75,8 @@ pub(super) struct Run {
 }
 
 impl Run {
-    /// Runs a scenario to its end, so that its tape is known, and goes to the moment of the script.
+    /// Runs the scenario `script.text` to its end, so that its tape is known. Then goes to the
+    /// moment `script.at`.
     pub(super) fn open(
         title: Option<String>,
         script: &Script,
@@ -92,7 +103,8 @@ impl Run {
             return Ok(run);
         };
 
-        // The scenario is a student's saved work, so resume the attempt at its lesson.
+        // The text is a student's work on a lesson. Convert it to a plain scenario if it is not one
+        // already, and resume the student's attempt from it.
         let text = jangada_console::internal::as_saved(&lesson, &text)?;
         let mut run = Self { wall, text, ..Self::empty(&lesson, budget)? };
         let attempt = Attempt::resume(lesson, &run.text, &mut run.session.debugger);
@@ -130,6 +142,7 @@ impl Run {
         while self.debugger().has_steps() && self.now() < last_moment {
             self.check_lines()?;
             let time = last_moment.min(self.now() + SLICE);
+            // Run until `time`, or until the last step has ended if that is earlier.
             let until = Until { time, finished: true, seen: None };
             // Remember the first failure. A violation is not reported here, because the page's
             // safety indicators show it.
@@ -145,6 +158,7 @@ impl Run {
             return Err(self.budget.at_limit());
         }
 
+        // Every step that has run now has a time. Record when each stop begins and ends.
         let debugger = &self.session.debugger;
         self.talk.time(stop, debugger.timeline().steps(), debugger.now());
 
@@ -163,6 +177,8 @@ impl Run {
         run.session.attempt =
             Some(Attempt::begin(lesson, &mut run.session.debugger).map_err(text)?);
         run.complete_moment();
+
+        // Discard the output and the narration of the setup.
         run.transcript.take();
         run.chronicle.borrow_mut().take_happenings();
         run.keep_text();
@@ -210,6 +226,8 @@ impl Run {
                 *ahead = track;
             }
 
+            // Feed the chronicle with the lines of the trace, and with the *facts*: the reports of
+            // what each server, disk and state machine does, from which invariants are checked.
             rescue::note_sandbox(sandbox.clock(), &chronicle);
             let lines = chronicle.clone();
             let facts = chronicle.clone();
@@ -288,8 +306,9 @@ impl Run {
 
     /// Adds the failure of a step to the transcript, as an error.
     fn report(&self, step: usize, failure: Failure) {
-        // In an exercise, the page already shows a student's mistake. Later failures are only its
-        // consequences.
+        // In an exercise, the servers run a student's program. If that program has violated a
+        // safety property, the page already shows the violation. Do not report failed steps then,
+        // because they are only consequences of that mistake.
         let has_violation = |track: &Track| track.marks.iter().any(|mark| mark.kind == "violation");
         if has_student_servers()
             && (has_violation(&self.chronicle.borrow().track)
@@ -297,6 +316,8 @@ impl Run {
         {
             return;
         }
+
+        // `placed` adds the step's file name and line number to the failure.
         self.transcript.add(LineKind::Error, &self.debugger().placed(step, failure).to_string());
     }
 
@@ -322,15 +343,17 @@ impl Run {
             let talk = self.talk.clone();
             let run = Self::at_ending(title, talk, stop, self.budget.clone())?;
             *self = run.play_through(stop, Time::default())?;
-            // A link to the run carries `text`, and opening a talk selects the ending of its first
-            // stop. To make a link open any other ending, keep only that ending in `text`.
+            // A link to this run carries `text`, which is now the whole talk. Opening that link
+            // would select the ending of the first stop. If the run shows another ending, put only
+            // that ending into `text`, so that the link opens what the user sees.
             if self.ending != self.talk.scenario_with(0) {
                 self.text.clone_from(&self.ending);
             }
         }
 
-        // The horizon makes the debugger run only the first `step_count` steps, until time passes
-        // the end of the stop.
+        // The next stop may begin at the very moment at which this stop ends, and its steps must
+        // not run yet. So set a *horizon*: the debugger then runs only the first `step_count`
+        // steps, until time passes beyond `to`, the end of this stop.
         let (&Caption { from, to, .. }, step_count) =
             self.talk.place(stop, self.debugger().timeline().steps())?;
         self.session.debugger.set_horizon(to.0, step_count).map_err(text)?;
@@ -381,6 +404,8 @@ impl Run {
         while self.now() < time && !should_stop() {
             self.check_can_advance()?;
             let next = time.min(self.now() + SLICE).min(self.last_moment());
+            // Run until `next`, even after the last step has ended. The debugger returns `Seen`
+            // earlier if `should_stop` becomes true.
             let until = Until { time: next, finished: false, seen: Some(&should_stop) };
             match self.session.debugger.go(until) {
                 StopReason::Failed { step, failure } => self.report(step, failure),
@@ -401,6 +426,8 @@ impl Run {
             return self.goto(before.unwrap_or_default());
         }
 
+        // The track's `stops` are the moments at which the step button can land. They are unrelated
+        // to the stops of a talk. Play until the track has such a moment after `now`.
         let has_new_item = |track: &Track| track.stops(stride).back().is_some_and(|at| *at > now);
         let stepped = self.play_until(now + STEP_TIMEOUT, has_new_item).and_then(|found| {
             let what = match stride {
@@ -424,9 +451,13 @@ impl Run {
             ));
         }
 
-        // Save the line, so that it can be repeated if a panic makes it necessary to reopen the
-        // run. A lesson's commands do not parse as statements. They start sandboxes of their own,
-        // so they do not count as advancing the sandbox on the page.
+        // Prepare for a panic, after which the run has to be reopened:
+        //
+        // - Save the line, so that it can be repeated. A line that only travels in time, such as
+        //   `rewind`, does not become a step, and so is not saved.
+        // - Note whether the line advances the sandbox on the page. A lesson's commands, such as
+        //   `check`, do not: they start sandboxes of their own. Those commands are not statements
+        //   of the scenario language, so they fail to parse here.
         let statement = jangada_script::internal::parse(line, self.debugger().variables());
         let is_step = !matches!(statement, Ok(Some(Statement::TimeTravel(_))));
         rescue::note(|notes| {
@@ -488,8 +519,9 @@ impl Run {
         }
         let at = Moment(self.now());
         if !self.changed && self.debugger().has_horizon() {
-            // The run is at a stop of a talk. Cut the scenario off there, because the whole
-            // scenario would already show the next stop's orders at this moment.
+            // The debugger holds later steps back, so the run is at a stop of a talk. Cut the
+            // scenario off there, because the whole scenario would already show the next stop's
+            // orders at this moment.
             let talk = Some(self.talk.source().to_owned());
             return Ok(Script { text: self.debugger().script().map_err(text)?, at, talk });
         }

@@ -1,15 +1,24 @@
 //! The laboratory page can present a scenario as a talk. Each comment is then the caption of a
 //! *stop* (a slide), which consists of the lines below it.
 //!
-//! Three kinds of comment line are directives, and not part of the caption: `title: TEXT`, `show:
-//! PANEL` and `after: N`. With `after: N`, a stop continues from stop N instead of the previous
-//! stop, and so begins an alternative *ending*.
+//! Three kinds of comment line are directives, and not part of the caption:
 //!
-//! Several stops can share one moment of virtual time, if none of their lines waits. So the end of
-//! a stop is identified both by a moment and by the number of *steps* (scenario lines) that have
-//! run. The debugger holds the later steps back until time passes beyond that moment. It then
-//! replays the run from the start, because in a normal run those steps would have begun before the
-//! other events of that moment.
+//! - `title: TEXT` names the talk.
+//! - `show: PANEL` selects a panel of the page for this stop.
+//! - `after: N` makes this stop continue from stop N, instead of from the previous stop.
+//!
+//! With `after`, a talk can branch. An *ending* is one path through the talk, from its first stop
+//! on. For example, if the fourth of five stops has `after: 2`, the endings are 1, 2, 3 and
+//! 1, 2, 4, 5. Each ending is run as a scenario of its own.
+//!
+//! Several stops can share one moment of virtual time, if none of their lines waits. So a moment
+//! alone does not identify the end of a stop. It also takes the number of *steps* (scenario lines)
+//! that have run by then.
+//!
+//! To show the end of a stop, the debugger that runs the scenario holds the later steps back. That
+//! differs from a normal run, in which those steps begin before the other events of that moment. So
+//! once time passes beyond that moment, the debugger replays the run from the start, with all
+//! steps.
 
 use std::ops::Range;
 
@@ -99,9 +108,10 @@ impl Talk {
         self.stops.iter().map(|stop| stop.caption.clone()).collect()
     }
 
-    /// Returns the indexes of all stops in the ending that contains `stop`, last first: those that
-    /// follow it up to the next ending, the stop itself, and those that lead to it.
+    /// Returns the indexes of all stops in the ending that contains `stop`, in reverse order. The
+    /// result is empty if there is no such stop.
     fn path_through(&self, stop: usize) -> Vec<usize> {
+        // Find the last stop of this ending. The next stop that has `after` begins another ending.
         let following = self.stops.iter().skip(stop + 1).take_while(|it| it.after.is_none());
         let last = stop + following.count();
         if last >= self.stops.len() {
@@ -129,7 +139,8 @@ impl Talk {
     }
 
     /// Records when each stop begins and ends. `steps` are from a run of the ending that contains
-    /// `stop`. The stops of other endings get the time `end`.
+    /// `stop`, and `end` is the time at which that run has ended. The stops of other endings have
+    /// not run, so they get the time `end`.
     pub(super) fn time(&mut self, stop: usize, steps: &[Step], end: Time) {
         let start_of_line = |line| steps.get(steps_before(line, steps)).and_then(|it| it.began);
         for Stop { caption, .. } in &mut self.stops {
@@ -156,6 +167,7 @@ impl Stop {
         let lower = line.to_lowercase();
         let (key, value) = lower.split_once(':').unwrap_or_default();
         let panel = PANELS.into_iter().find(|it| *it == value.trim());
+        // The value as the number of an earlier stop. The author counts stops from 1.
         let earlier = value.trim().parse::<usize>().ok().filter(|it| (1..=index).contains(it));
 
         // Warn about a directive with an invalid value. Such a line stays in the caption.
@@ -171,7 +183,9 @@ impl Stop {
             ("title", ..) => {}
             ("show", Some(panel), _) => self.caption.panel = Some(panel),
             ("after", _, Some(earlier)) => {
-                // `earlier` counts from 1, so it equals `index` if it names the previous stop.
+                // Naming the previous stop is the same as having no directive. For example, the
+                // third stop has the index 2. There `after: 2` names the previous stop, whereas
+                // `after: 1` branches from the stop with the index 0.
                 self.after = if earlier < index { Some(earlier - 1) } else { None };
             }
             // The rest is caption text. Lines are joined, and an empty line ends a paragraph.

@@ -26,7 +26,8 @@ enum Kind {
     Scenario(Given),
     Cluster(Options),
     Recordings(Arc<Incident>),
-    /// A student's exercise. See `exercise_subject` for the function.
+    /// A student's exercise. The function makes the calling thread's sandboxes run the student's
+    /// program, and returns the name and the text of the scenario to show.
     Exercise(Arc<dyn Fn() -> (String, String) + Send + Sync + RefUnwindSafe>),
 }
 

@@ -23,15 +23,21 @@ pub(crate) async fn drill(original: &Cluster, rng: &mut Rng) -> Check<Cluster> {
         return restore_anew(original, rng).await;
     }
 
-    // Copy the disks. The copy writes to the archive under the original's identity, so give it
-    // the original's number in the audit (the checker of the archive). The audit then accepts a
-    // restore point that matches the history of either cluster.
+    // Create the second cluster, so far without machines.
     let copy = original.copy(rng);
+
+    // The audit checks each restore point against the history of the cluster that wrote it. The run
+    // has one audit (`lasting`), which knows each cluster by a number. Each cluster stores its own
+    // number (`shared`). The copy writes under the original's identity, so give it the original's
+    // number, and add its history under that number. The audit then accepts a restore point that
+    // matches the history of either cluster.
     let audit = original.lasting::<Audit>();
     let original_number = original.shared::<Number>();
     let number = *original_number.0.get().expect("invariant: its servers have connected");
     copy.shared::<Number>().0.get_or_init(|| number);
     audit.histories.borrow_mut()[number].push(copy.history.clone());
+
+    // Give the copy a machine for each of the original's, with a copy of the disk.
     for machine in original.machines() {
         let data = machine.data.to_str().expect("invariant: it was a text");
         let copied_machine =
@@ -40,7 +46,8 @@ pub(crate) async fn drill(original: &Cluster, rng: &mut Rng) -> Check<Cluster> {
     }
     original.count("disks copied");
 
-    // For up to four seconds, make some requests slow, but let none fail.
+    // Switch stale listings off. For up to four seconds, make some requests to the object store
+    // slow, with a failure rate of 0.
     audit.store.list_exactly();
     audit.store.disturb(0.0, rng.millis(0..4000));
 
@@ -50,9 +57,10 @@ pub(crate) async fn drill(original: &Cluster, rng: &mut Rng) -> Check<Cluster> {
         heal(&copy, copy_rng).await?;
         work(&copy, copy_rng).await
     };
-    // If the original archived new entries first, the copy would see that the series is ahead of
-    // its own log, and would not write to that series. To make both clusters use the same series,
-    // the original does not write until the copy has a leader.
+    // The test needs both clusters to write to the same series, which is the sequence of the
+    // original's restore points. If the original archived new entries first, the copy would see
+    // that the series is ahead of its own log, and would not write to it. So the original does not
+    // write until the copy has a leader.
     let run_original = async {
         while !copy.machines().iter().any(|it| it.leads()) {
             sleep(rng.millis(1..300)).await;

@@ -1,5 +1,9 @@
 //! These activities of the whole-server simulation disturb the archive: its object store fails or
 //! corrupts an object, or one server has a wrong clock or wrong retention settings.
+//!
+//! The `Audit` owns the simulated object store, and periodically checks the archive in it. A run
+//! can have several clusters. `cluster.lasting::<T>()` returns the one `T` of the whole run,
+//! whereas `cluster.shared::<T>()` returns the `T` that the activities of this cluster share.
 
 use std::cell::Cell;
 use std::path::Path;
@@ -34,11 +38,13 @@ struct HasMistyped(Cell<bool>);
 /// fails some or all requests.
 pub(crate) async fn disturb_store(cluster: &Cluster, rng: &mut Rng) -> Check {
     let failure_rate = *rng.pick(&[0.0, 0.1, 0.1, 0.3, 1.0]);
+    // The disturbance lasts at least as long as the servers retain every restore point (`KEPT`).
     let time = duration(rng) + KEPT;
     let audit = cluster.lasting::<Audit>();
     let prefix = *rng.pick(&["catalogues", "packs", ""]);
 
-    // `deny` starts the 404 responses. It returns false if this run has no proxy.
+    // `deny` starts the 404 responses for the objects whose names begin with `prefix`. It returns
+    // false if this run has no proxy. `transfer` moves the leadership.
     let is_denying = rng.chance(0.7) && audit.store.deny(prefix, time);
     if is_denying {
         cluster.note(format_args!("the objects `{prefix}*` are denied for {time:?}"));
@@ -56,6 +62,7 @@ pub(crate) async fn disturb_store(cluster: &Cluster, rng: &mut Rng) -> Check {
 /// take restore points.
 pub(crate) async fn corrupt_object(cluster: &Cluster, rng: &mut Rng) -> Check {
     let audit = cluster.lasting::<Audit>();
+    // Corrupt at most one object per run, because the archive has only two copies of its metadata.
     if !cluster.setup.has_archive || audit.has_corrupted.get() {
         return Ok(());
     }
@@ -82,7 +89,8 @@ pub(crate) async fn mistype_retention(cluster: &Cluster, rng: &mut Rng) -> Check
     let read = machine.drive.files().read_text(Path::new(setup::SETTINGS), u64::MAX);
     let Ok(correct_settings) = read else { return Ok(()) };
 
-    // Restart the server with the wrong retention.
+    // Restart the server with the wrong retention. `ARCHIVE_SETTINGS[1]` is `archive-keep`. The
+    // machine starts the server again as soon as the guard from `stop` is dropped.
     cluster.note(format_args!("{machine} is set to keep nothing"));
     cluster.count("retention mistyped");
     let (_, retention) = ARCHIVE_SETTINGS[1];
@@ -107,6 +115,8 @@ pub(crate) async fn mistype_retention(cluster: &Cluster, rng: &mut Rng) -> Check
 /// that it contains.
 pub(crate) async fn misdate_point(cluster: &Cluster, rng: &mut Rng) -> Check {
     let Some(machine) = leader_among_three(cluster).await else { return Ok(()) };
+
+    // Count this shift of a clock. A count above 1 at the end shows that there was another shift.
     let shifts = cluster.shared::<ClockShifts>();
     shifts.0.update(|it| it + 1);
     sleep(DATE_TOLERANCE).await;

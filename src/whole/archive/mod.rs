@@ -1,11 +1,20 @@
-//! Checks the archive in the whole-server simulation. Each retained restore point must restore the
-//! state at its index. Once `jangada archive now` has reported a restore point to a client, the
-//! point must exist for as long as the retention policy says, and its packs for the grace period
-//! after that.
+//! Checks the archive in the whole-server simulation.
+//!
+//! The archive holds *restore points*, which are snapshots of a cluster. Their data is in objects
+//! called *packs*. The restore points of one cluster form a *series*, and a *catalogue* lists those
+//! that are retained. The main checks are:
+//!
+//! - Each retained restore point must restore the state that the cluster had at its log index.
+//! - A restore point that `jangada archive now` has reported to a client must exist for as long as
+//!   the retention policy says.
+//! - After a restore point is dropped, its packs must stay for a grace period.
 //!
 //! An [`Audit`] runs these checks periodically against the simulated object store. It takes the
-//! expected states from a cluster's `History`. A run can have several clusters, one after another,
-//! and the life of each is an *era*.
+//! expected states from a cluster's `History`.
+//!
+//! A run can have several clusters, one after another, and the life of each is an *era*.
+//! `cluster.lasting::<T>()` returns the one `T` of the whole run, such as the audit.
+//! `cluster.shared::<T>()` returns the `T` of that cluster's era.
 
 pub(crate) mod drill;
 pub(crate) mod faults;
@@ -50,15 +59,16 @@ struct Audit {
     /// For each cluster that writes to the archive: its history, followed by the histories of the
     /// copies that a recovery drill has made of the cluster.
     histories: RefCell<Vec<Vec<History>>>,
-    /// The object store's number of changes at the last check.
+    /// How many puts and deletes the object store had applied at the last check.
     changes: Cell<u64>,
     /// The restore points that the audit has already restored and checked, by ID and timestamp.
     restored: RefCell<BTreeMap<(String, i64), Sighting>>,
     /// Whether an object has been corrupted. A run corrupts at most one object, because the archive
     /// keeps only two copies of its metadata.
     has_corrupted: Cell<bool>,
-    /// The points that `archive now` has reported, each with the time at which the call began.
-    /// No later point had replaced it by then, so it must stay for at least `KEPT` from that time.
+    /// The points that `archive now` has reported, each with the time at which the call began. The
+    /// call reports the latest point, so no later point existed at that time. The reported point
+    /// must therefore stay for at least `KEPT` from then on.
     reported: RefCell<Vec<(ArchivePoint, Duration)>>,
 }
 
@@ -72,6 +82,7 @@ struct Number(std::cell::OnceCell<usize>);
 /// Returns the bucket for a process of this cluster. The first call begins the audit.
 pub(crate) fn bucket(cluster: &Cluster, rng: &mut Rng) -> Arc<dyn Bucket> {
     let audit = cluster.lasting::<Audit>();
+    // When a cluster first connects, register its history with the audit, and give it a number.
     let number = *cluster.shared::<Number>().0.get_or_init(|| {
         let histories = &mut *audit.histories.borrow_mut();
         if histories.is_empty() {
@@ -128,7 +139,8 @@ async fn save(cluster: &Cluster, content: Bytes, rng: &mut Rng) -> Check {
     let call = cluster.history.begin(format!("PUT {name}"));
     let put = client.put_bytes(name, content.clone(), Attributes::default()).await;
 
-    // Tell the history which change to expect in the log. A failed write may still take effect.
+    // Tell the history which change to expect in the log. A successful write must be in the log
+    // exactly once (`changed`). A failed write may still take effect, at most once (`may_change`).
     let is_this_write = move |change: &Transition| change.writes(name, &content).is_some();
     if put.is_ok() {
         cluster.count("documents edited");
@@ -145,7 +157,9 @@ async fn take_point(cluster: &Cluster, rng: &mut Rng) -> Result<Option<ArchivePo
     let start_time = cluster.now();
     let point = cluster.client(rng).archive_now(|_, _| {}).await?;
 
-    // Compare states by the versions of their files. Leave out locks, which are not restored.
+    // Compare states by the versions of their files. The state lists locks among its files. Leave
+    // them out, because they are not restored. If the call reports no point, compare the empty
+    // state at index 0.
     let versions = |state: &State| {
         Vec::from_iter(state.files.values().filter(|it| it.lock.is_none()).map(|it| it.version()))
     };
@@ -180,6 +194,7 @@ pub(crate) async fn check_garbage(cluster: &Cluster, rng: &mut Rng) -> Check {
     }
     cluster.lasting::<Audit>().store.end_corruption();
     eventually("nothing_leaks", async || {
+        // Wait until delayed changes have reached the object store, and listings show them.
         sleep(MOST_DELAY).await;
         // Ask for the last point again in each attempt, because after a recovery drill a new leader
         // may begin another series.
@@ -192,7 +207,8 @@ pub(crate) async fn check_garbage(cluster: &Cluster, rng: &mut Rng) -> Check {
             .rfind(|it| last.id.starts_with(it.series()))
             .ok_or("its series is gone")?;
 
-        // Look for a pack, or the second copy of its metadata, that the last point does not need.
+        // Look for a pack that the last point does not need. The object `metadata/NAME` is a copy
+        // of the metadata in `packs/NAME`, so it is needed exactly if that pack is needed.
         let needed = last_point.packs();
         let folder = format!("packs/{}", last_point.series());
         let unneeded = copy
@@ -253,6 +269,9 @@ impl Audit {
             let has_new_packs = previous.is_none_or(|(packs, _)| packs != point.packs());
             if has_new_packs {
                 cluster.count("points restored");
+                // The series belongs to the cluster that first wrote to it. After a recovery drill,
+                // a copy of that cluster may have written the point, so try each history. One of
+                // them must have no difference (`None`).
                 let writers = self.histories.borrow()[self.store.owner_of(point.series())].clone();
                 let mut differences = Vec::new();
                 for history in &writers {
@@ -299,7 +318,8 @@ impl Audit {
     }
 
     /// Checks that a corrupted object destroys only file contents: the restore point must still
-    /// have all its settings, and name all its files.
+    /// have all its settings, and name all its files. `intact` is the point as it reads without the
+    /// corruption.
     async fn check_despite_corruption(&self, intact: &Point) -> Check {
         let Some(bucket) = self.store.corrupted_copy() else { return Ok(()) };
         // The point may be missing, if the corrupted object is a catalogue whose second copy has
@@ -308,6 +328,9 @@ impl Audit {
         let Some(point) = points.iter().find(|it| it.summary == intact.summary) else {
             return Ok(());
         };
+
+        // A file in `lost` cannot be restored, but its name is still known, so it counts as named.
+        // `loss` is a message about anything else that is lost, such as names or settings.
         let names_and_settings = async |point: &Point| {
             let Files { files, lost, loss, settings, .. } = point.files("", &|_| {}).await?;
             let names =
@@ -332,6 +355,7 @@ impl Audit {
 /// of the first difference, or `None` if they match.
 async fn difference(point: &Point, history: &History) -> Result<Option<String>, Error> {
     let state = history.state_at(point.summary.index);
+    // The empty name selects all files, and the closure ignores the progress.
     let found = point.files("", &|_| {}).await?;
 
     // Compare each restored file, except files that a salvage has left corrupted, whose content the
@@ -357,9 +381,10 @@ async fn difference(point: &Point, history: &History) -> Result<Option<String>, 
         }
     }
 
-    // A restore of a single file or folder takes another code path, which skips the chunks that
-    // cannot contain that name, according to hints in the packs. Try that for an arbitrary file and
-    // for its top-level folder. The result must agree with the full restore.
+    // A restore of a single file or folder takes another code path: it uses hints in the packs to
+    // skip the chunks that cannot contain that name. Try such a restore for an arbitrary file, and
+    // for that file's top-level folder. The result must agree with the full restore. If the point
+    // has no files, ask for a name that does not exist.
     let sample_file = found.files.get(point.summary.index as usize % found.files.len().max(1));
     let sample = sample_file.map_or("absent", |it| it.details.info.name.as_str());
     let first_component = sample.split_inclusive('/').take(1);
@@ -375,7 +400,9 @@ async fn difference(point: &Point, history: &History) -> Result<Option<String>, 
         }
     }
 
-    // No file may be missing, and the bucket settings and access keys must match.
+    // No file may be missing, and the bucket settings and access keys must match. `found.lost` has
+    // the names of the files that the restore could not read. `found.loss` is its message about any
+    // other loss. If there is such a message, return it as the difference.
     let is_whole = expected.is_empty()
         && found.lost.is_empty()
         && point.summary.files == found.files.len() as u64

@@ -2,12 +2,12 @@
 //! listings. A write that has failed, or whose sender has crashed, may still take effect seconds
 //! later.
 //!
-//! In some runs, listings are consistent, but a proxy sometimes reports existing objects as
-//! missing. The two faults are never combined, because no archive can work if both listings and
-//! reads hide an object.
+//! In some runs, the store is behind a proxy that sometimes reports existing objects as missing.
+//! Listings are never stale in those runs, because no archive can work if both listings and reads
+//! hide an object.
 //!
 //! In some runs, the object store is write-once. One object may also be corrupted: servers then
-//! read the corrupted bytes, while the checker keeps the intact ones.
+//! read the corrupted bytes. The *audit*, which checks the archive, still sees the intact bytes.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -241,6 +241,7 @@ impl Connection {
                 && !is_denied
                 && (!fails || rng.chance(0.5))
             {
+                // The second component of a name is the series, as in `packs/SERIES/...`.
                 let series = name.split('/').nth(1).unwrap_or_default();
                 state.owners.entry(series.to_owned()).or_insert(self.cluster);
                 let arrives = if fails {
@@ -266,8 +267,10 @@ impl Bucket for Connection {
             let is_refused = {
                 let state = self.store.apply_due_changes();
                 let is_missing = matches!(state.corruption_of(name), Some(Corruption::Missing));
-                // A write-once store refuses to write an object again. A put of different bytes is
-                // let through, so that the audit sees the attempt to overwrite.
+                // A write-once store refuses to write an existing object again. There are two
+                // exceptions. An object that corruption has made missing does not count as
+                // existing. And a put of different bytes is let through, because it is a bug that
+                // the audit must see.
                 state.is_write_once
                     && !is_missing
                     && self.store.objects.objects().get(name) == Some(&bytes)

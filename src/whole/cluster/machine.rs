@@ -67,7 +67,8 @@ pub(crate) struct Machine {
     is_paused: Cell<bool>,
     /// Whether the running server considers itself the leader.
     leads: Cell<bool>,
-    /// No process is started while a clone of this pointer exists. See `Downtime`.
+    /// Each clone of this pointer is a `Downtime` guard. No process is started while a guard
+    /// exists, which the reference count shows.
     downtime: Rc<()>,
     /// Sends signals to the process. The channel is closed while there is no process.
     signals: RefCell<mpsc::UnboundedSender<Signal>>,
@@ -186,6 +187,7 @@ impl Machine {
             self.drive.wipe(self.data);
             let Err(why) = self.drive.join(self.data, &self.identity(cluster)) else { return };
             cluster.note(format_args!("{self} cannot join: {why}"));
+            // The drive may have lost its power. `crash` switches it on again.
             self.drive.crash();
             sleep(RESTART).await;
         }
@@ -199,6 +201,8 @@ impl Machine {
             let may_start = Rc::strong_count(&self.downtime) == 1;
             if may_start && let Some(error) = self.run_process(cluster, &mut rng).await? {
                 cluster.note(format_args!("{self} fails: {error}"));
+                // `ServerError::Archive` means that the object store did not respond at startup,
+                // which the store's injected faults can cause.
                 let is_explained = self.is_corrupted.get()
                     || self.is_full.get()
                     || self.is_deleted.get()
@@ -213,6 +217,7 @@ impl Machine {
                     let joined = self.drive.rejoin(self.data, &self.identity(cluster));
                     cluster.note(format_args!("{self} runs `join --damaged`: {joined:?}"));
                     self.is_corrupted.set(joined.is_err());
+                    // The command counts as a process of its own on the drive, so end it.
                     self.drive.kill();
                 }
             }
@@ -244,7 +249,9 @@ impl Machine {
         let mut main = tasks.spawn_local(self.clone().serve(cluster.clone(), environment, stopped));
 
         // Run the process until it exits or a signal ends it. Its tasks make progress only inside
-        // `run_until`, so sleeping here pauses them.
+        // `run_until`, so sleeping here pauses them. `ended` is the result of joining the main
+        // task: the outer error is a panic, and the inner error is the server's own. A killed
+        // process has neither, and so gets `Ok(Ok(()))`.
         let mut stop = Some(stop);
         let (ended, has_power) = loop {
             let signal = tokio::select! {
@@ -269,7 +276,7 @@ impl Machine {
         };
 
         // Detach the drive and the network first, so that nothing that the tasks do while they are
-        // dropped can reach them.
+        // dropped can reach them. `kill` keeps the unsynced writes, whereas `crash` may lose them.
         if has_power {
             self.drive.kill();
         } else {

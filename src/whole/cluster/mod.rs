@@ -83,7 +83,7 @@ impl Cluster {
         Self::with(setup, network, journal, Rc::default(), open_archive)
     }
 
-    /// Begins another era on the same network, without machines.
+    /// Begins another era on the same network, without machines. It keeps the `lasting` values.
     pub(crate) fn successor(&self, setup: Setup) -> Self {
         Self::with(
             setup,
@@ -167,7 +167,8 @@ impl Cluster {
         let cluster = self.clone();
         let failed_at = self.now();
         spawn_local(async move {
-            // Wait, because the election that explains the failure may not have ended yet.
+            // An election within `AROUND` before or after the failure explains it. Wait, so that a
+            // later election is known too.
             sleep(AROUND).await;
             if cluster.last_election.get() + AROUND < failed_at {
                 cluster.report(Err(Violation::new("healed_cluster_answers", what)));
@@ -195,12 +196,13 @@ impl Cluster {
         self.journal.report(check);
     }
 
-    /// Returns the value of this type that the activities of this era share.
+    /// Returns the value of this type that the activities of this era share. The first call creates
+    /// it, and the next era gets a new one.
     pub(crate) fn shared<T: Default + 'static>(&self) -> Rc<T> {
         self.shared.get()
     }
 
-    /// Returns the value of this type that all eras share.
+    /// Like `shared`, but the value outlasts this era: its successors and copies get the same one.
     pub(crate) fn lasting<T: Default + 'static>(&self) -> Rc<T> {
         self.lasting.get()
     }

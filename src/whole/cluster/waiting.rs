@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The only machine of an era whose data faults may corrupt or delete. See `expendable`.
+/// The only machine of an era on which a fault may corrupt or delete data. See `expendable`.
 #[derive(Default)]
 pub(crate) struct Expendable(pub(crate) OnceCell<Rc<Machine>>);
 
@@ -41,8 +41,9 @@ pub(crate) async fn eventually<T>(
 
 /// Waits until the cluster is healthy, which it must become once nothing disturbs it.
 pub(crate) async fn heal(cluster: &Cluster, rng: &mut Rng) -> Check {
-    // Corruption can stay unnoticed in a healthy cluster. So a machine counts as reliable
-    // afterwards only if its drive was not corrupted when the wait began.
+    // A machine is marked as unreliable while corruption may take its server out of service. Good
+    // health alone does not end that risk, because the server may not have noticed the corruption
+    // yet. So clear the mark only on machines whose drives were intact when the wait began.
     let uncorrupted: Vec<_> =
         cluster.machines().into_iter().filter(|it| !it.is_corrupted.get()).collect();
     eventually("heals", async || health(cluster).await).await?;
@@ -112,6 +113,7 @@ pub(crate) async fn expendable(cluster: &Cluster, rng: &mut Rng) -> Option<Rc<Ma
     if !has_three_voters(cluster).await {
         return None;
     }
+    // `shared` holds one value per era, so only the first call of an era picks a machine.
     let machine = cluster.shared::<Expendable>().0.get_or_init(|| cluster.any_machine(rng)).clone();
     (!machine.is_retired()).then_some(machine)
 }

@@ -2,6 +2,10 @@
 //! which kind of cluster, and how it is repaired. Its methods predict what the servers can recover
 //! by themselves.
 //!
+//! A trial corrupts the same bytes on all servers, except on one that is absent. The servers can
+//! still recover those bytes in three ways: from the archive, from the absent server, or by
+//! correcting a flipped bit with a checksum.
+//!
 //! The word "block" has two meanings in this file:
 //!
 //! - The enum [`Block`] names the data that is corrupted, which can be of any kind.
@@ -20,7 +24,7 @@ pub(super) struct Case {
     /// Whether later writes have retired the log segment in which the block was written.
     pub(super) is_old: bool,
     pub(super) cure: Cure,
-    /// The kind of block of a second file that is corrupted at the same time, if any.
+    /// If a second file is corrupted at the same time, the kind of data that is corrupted in it.
     pub(super) second: Option<Block>,
 }
 
@@ -146,8 +150,9 @@ impl Case {
         cases
     }
 
-    /// Returns whether a starting server cannot tell which files exist, because a block of its
-    /// snapshot is beyond repair. `records.rs` covers those cases.
+    /// Returns whether the servers could not start again, so that only a salvage would help. That
+    /// happens if a block of the snapshot is lost while they are stopped: a starting server then
+    /// cannot tell which files exist. `records.rs` covers those cases.
     fn needs_salvage(&self) -> bool {
         self.moment == Moment::Stopped && self.must_be_noticed()
     }
@@ -161,13 +166,17 @@ impl Case {
 
     /// Returns whether the corruption is in a block of the snapshot that cannot be recovered.
     fn loses_block(&self) -> bool {
+        // `is_beyond_repair` assumes that an archive has every corrupted byte. An outdated archive
+        // lacks the current blocks of the snapshot, so such a block is lost unless the checksum
+        // corrects it.
         let is_archive_useless = self.archive == Archive::Outdated && !self.is_correctable();
         self.is_in_snapshot_block() && (self.is_beyond_repair() || is_archive_useless)
     }
 
     /// Returns whether a server is sure to correct the error by means of the checksum. That works
     /// only for a block of the snapshot in which a single bit is flipped. If the second file is
-    /// corrupted in such a block too, both errors may be in the same block.
+    /// corrupted in a block of the snapshot too, one block may get both flipped bits, so the
+    /// correction is not certain.
     fn is_correctable(&self) -> bool {
         let may_be_hit_twice = self.of_second_file().is_some_and(|it| it.is_in_snapshot_block());
         self.is_in_snapshot_block()
@@ -175,8 +184,8 @@ impl Case {
             && !may_be_hit_twice
     }
 
-    /// Returns whether the trial stops the server right after the first read of the corrupted
-    /// block.
+    /// Returns whether the trial stops the only server right after the first read of the corrupted
+    /// block. That tests that the server replaces its unusable snapshot while it shuts down.
     pub(super) fn stops_at_once(&self) -> bool {
         let is_only_block = self.loses_block() && self.second.is_none();
         self.servers == 1
@@ -222,6 +231,8 @@ impl Case {
     pub(super) fn is_beyond_repair(&self) -> bool {
         let has_peer_copy = match self.moment {
             Moment::OneIsAbsent => true,
+            // A server that needs a snapshot to catch up cannot repair bytes that are inside a
+            // block of the snapshot. It only saves its copy of them for the operator.
             Moment::OneIsFarBehind => !self.is_in_snapshot_block(),
             _ => false,
         };

@@ -5,6 +5,10 @@
 //! and a copy of it, the *twin*. The commands copy and repair the victim, and append to the twin.
 //! Some cases corrupt an unrelated *second* file as well. A file is *at risk* if the corruption may
 //! have made it unreadable. A command may fail only on such a file.
+//!
+//! Two helpers check a command's result. `succeeds` turns every error into a violation.
+//! `Model::excuse` does the same, but returns `None` if the error reports the corruption of a file
+//! that is at risk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -36,7 +40,8 @@ const REPORTED: &str = "corruption_is_reported";
 
 /// The time within which a server that has noticed corruption saves a new, intact snapshot.
 const SETTLING_TIME: Duration = Duration::from_secs(5);
-/// After a pause of this length, the servers no longer treat an upload's parts as recently written.
+/// Before a server completes an upload, it verifies the parts, except for recently written ones.
+/// After a pause of this length, no part counts as recent, so a corrupted part is found.
 const UPLOAD_PAUSE: Duration = Duration::from_secs(3);
 
 /// A command to run on the corrupted cluster. Any of them may be the first to encounter the
@@ -103,15 +108,18 @@ impl<'a> Trial<'a> {
             self.archive_now(&client).await?;
         }
 
-        // A late archive is switched on by the next restart. If the servers are corrupted while
-        // they are stopped, that restart comes before the first command.
+        // With `Archive::Late`, the first start after the corruption switches the archive on. If
+        // the servers are corrupted while they are stopped, that start comes before the first
+        // command, so all commands run with an archive.
         if self.case.archive == Archive::Late && self.case.moment == Moment::Stopped {
             self.has_archive = true;
         }
         Ok(())
     }
 
-    /// Writes a restore point, and then changes the name or at least the revision of each file.
+    /// Makes the archive outdated: writes a restore point, and then changes the name or at least
+    /// the revision of each file. The archive then has the files' contents, but not the current
+    /// blocks of the snapshot, which hold the names and revisions.
     async fn archive_under_other_names(&self, client: &Client, rng: &mut Rng) -> Check {
         const OTHER: &str = "other";
         let folder = FOLDER.trim_end_matches('/');
@@ -152,8 +160,8 @@ impl<'a> Trial<'a> {
                 sleep(UPLOAD_PAUSE).await;
                 self.model.complete_upload(&client).await
             }
-            // Usually skip this command. It repairs most kinds of block, so later commands would
-            // seldom encounter any corruption.
+            // Usually skip this command. Uploading the same bytes again repairs most kinds of
+            // corrupted data, so later commands would seldom encounter any corruption.
             Command::UploadDuplicate if rng.chance(0.7) => Ok(()),
             Command::UploadDuplicate => self.model.put_duplicate(&client, self.case.block).await,
             Command::Backup => self.back_up(&client).await,
@@ -301,6 +309,7 @@ impl<'a> Trial<'a> {
         let attempt = async || client.archive_now(|_, _| {}).await.map_err(|it| it.to_string());
         eventually("archive_catches_up", attempt).await?;
 
+        // This object store has no faults and ignores the random generator, so any seed will do.
         let points = points_in(open_archive(self.cluster, &mut Rng::new(0))).await?;
         let latest = succeeds(points.iter().max_by_key(|it| it.summary.index).ok_or("no point"))?;
         let found = succeeds(latest.files("", &|_| {}).await)?;
@@ -311,6 +320,7 @@ impl<'a> Trial<'a> {
                 restored = found.chunks.stream(&file.extents).try_concat().await.ok();
             }
 
+            // A file may be unrestorable only if it is at risk, and the leader reports it.
             let is_right = match restored {
                 Some(parts) => parts.concat() == *content,
                 None => {
@@ -335,6 +345,8 @@ impl<'a> Trial<'a> {
 
     /// Restores the backup without `--replace`.
     async fn restore(&mut self, client: &Client) -> Check {
+        // The twin and the second file have been overwritten since the backup. Delete them, because
+        // this restore does not replace a file that has changed.
         succeeds(client.delete(TWIN, Precondition::Always).await)?;
         if let Some((second, _)) = self.model.second {
             succeeds(client.delete(second, Precondition::Always).await)?;
@@ -374,13 +386,15 @@ impl<'a> Trial<'a> {
         }
 
         let signal = *rng.pick(&[Signal::Terminate, Signal::Kill, Signal::PowerOff]);
+        // Each server stays down until its guard is dropped, so all are down at the same time.
         let mut downtimes = Vec::new();
         for machine in self.cluster.machines() {
             downtimes.push(machine.stop(signal).await);
         }
         drop(downtimes);
 
-        // The servers start with the settings that switch a late archive on.
+        // With `Archive::Late`, the settings were changed along with the corruption, so this start
+        // switches the archive on.
         if self.case.archive == Archive::Late {
             self.has_archive = true;
         }

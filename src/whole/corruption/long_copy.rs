@@ -33,6 +33,7 @@ pub(super) async fn run(parent: &Cluster, rng: &mut Rng) -> Check {
     setup.init_level = None;
     setup.has_archive = false;
     let cluster = &parent.unrelated(setup, open_archive, rng);
+    // Bootstrap the cluster, and wait until it is healthy.
     operator::found(cluster, rng)?;
     heal(cluster, rng).await?;
 
@@ -56,12 +57,13 @@ pub(super) async fn run(parent: &Cluster, rng: &mut Rng) -> Check {
     let took = began.elapsed();
     ensure!(took > LONGEST_TIMEOUT, "copy_takes_long", "the copy has taken only {took:?}");
 
-    // Once every replica of the file is corrupted, a copy must be refused.
+    // Zero the file's last 16 bytes on every disk. A copy must then be refused.
     let last_bytes = &content[FILE_BYTES - 16..];
     for machine in cluster.machines() {
         corrupt_disk(cluster, &machine, &[0; 16], last_bytes)?;
     }
-    // Over the slow link, the search for an intact copy takes several attempts.
+    // Before it refuses, the server searches its peers for intact bytes. Over the slow link, that
+    // takes several attempts, so give the client more time.
     let client = client.with_timeout(Duration::from_secs(120));
     let copied = client.copy("large", "second", None, Precondition::Absent).await;
     let is_refused = copied.as_ref().is_err_and(|error| error.code() == "damaged");

@@ -4,7 +4,9 @@
 //! again must repair the file.
 //!
 //! The bytes to corrupt are identified by a *sample*: a short byte string that is searched for on
-//! each disk.
+//! each disk. The `Model` stores the test files, chooses the sample, and knows what each file must
+//! contain. The corruption targets a file called the *victim*, and a copy of it, the *twin*. A
+//! `Trial` runs the commands, and checks their outcomes against the model.
 //!
 //! A simulation run picks one [`Case`], or one of the cases in `records.rs`. The tests of this
 //! module run them all.
@@ -49,6 +51,8 @@ struct ObjectStore(Arc<MemoryBucket>);
 
 /// Runs a random case.
 pub(crate) async fn any_case(cluster: &Cluster, rng: &mut Rng) -> Check {
+    // 75% of the runs take an ordinary case, 10% a case with a lagging server, and 15% a case that
+    // corrupts a record of the log.
     let cases = if !rng.chance(0.25) {
         Case::all(rng)
     } else if rng.chance(0.4) {
@@ -65,6 +69,7 @@ pub(crate) async fn any_case(cluster: &Cluster, rng: &mut Rng) -> Check {
 async fn run(parent: &Cluster, case: Case, rng: &mut Rng) -> Check {
     parent.note(format_args!("{case:?}"));
     let cluster = &parent.unrelated(setup(case, rng), open_archive, rng);
+    // Bootstrap the cluster, and wait until it is healthy.
     operator::found(cluster, rng)?;
     heal(cluster, rng).await?;
 
@@ -79,6 +84,10 @@ async fn run(parent: &Cluster, case: Case, rng: &mut Rng) -> Check {
     } else {
         corrupt(cluster, case, &trial.model, rng).await?;
     }
+
+    // Some cases have an extra step before the commands. One copies or uploads the victim again
+    // before any snapshot has it. Another stops the server as soon as it has noticed the
+    // corruption.
     if case.moment == Moment::BeforeSnapshot {
         trial.build_on_recent_file(rng).await?;
         take_snapshots(cluster, rng).await;
@@ -104,8 +113,9 @@ async fn run(parent: &Cluster, case: Case, rng: &mut Rng) -> Check {
     }
 
     // The history checker requires a recorded call for each change in the log. The trial has
-    // recorded none, because the model checks its changes. So record one call that accounts for all
-    // changes. The history still checks that the servers agree on the log.
+    // recorded none, because the model checks its changes. So record one unnamed call that reaches
+    // back to index 0, and may have made any change. The history still checks that the servers
+    // agree on the log.
     let is_done = true;
     cluster.history.begin(String::new()).since(0).may_change_many(is_done, |_, _, _| true);
     cluster.history.check()
@@ -117,11 +127,17 @@ fn setup(case: Case, rng: &mut Rng) -> Setup {
     setup.founders = (1..=case.servers).map(ServerId).collect();
     setup.init_level = None;
     setup.has_replicas_file = false;
+
+    // With a long log, a server that returns catches up from the entries. With a short log, it
+    // needs a snapshot.
     if matches!(case.moment, Moment::OneIsAbsent | Moment::OneLags) {
         setup.keep_long_log();
     } else if case.moment == Moment::OneIsFarBehind {
         setup.keep_short_log();
     }
+
+    // Some corruption must be found before the next restart, or the servers could not start. The
+    // scrub, which periodically verifies the data on disk, makes sure that it is found.
     if case.must_be_noticed() {
         setup.scrub_often();
     }
@@ -130,6 +146,8 @@ fn setup(case: Case, rng: &mut Rng) -> Setup {
     setup
 }
 
+/// Returns the object store for a server process. `lasting` creates it on first use, and returns
+/// the same store to all processes of the cluster.
 fn open_archive(cluster: &Cluster, _: &mut Rng) -> Arc<dyn Bucket> {
     cluster.lasting::<ObjectStore>().0.clone()
 }
@@ -139,6 +157,8 @@ async fn corrupt(cluster: &Cluster, case: Case, model: &Model, rng: &mut Rng) ->
     if case.moment == Moment::Running || (case.moment == Moment::Stopped && case.is_old) {
         take_snapshots(cluster, rng).await;
     }
+
+    // A stopped server stays down until its guard in `downtimes` is dropped.
     let mut downtimes = Vec::new();
     if case.moment == Moment::Stopped {
         // A server takes a snapshot when it stops. Let each server apply everything first, so that
@@ -156,7 +176,8 @@ async fn corrupt(cluster: &Cluster, case: Case, model: &Model, rng: &mut Rng) ->
             corrupt_disk(cluster, &machine, &case.corruption.apply(sample, rng), sample)?;
         }
 
-        // A late archive is switched on by the settings that the next start reads.
+        // With `Archive::Late`, the archive is switched on only after the corruption. Write the
+        // settings for that now. They take effect at the next start.
         if case.archive == Archive::Late {
             let mut setup = cluster.setup.clone();
             setup.has_archive = true;
@@ -217,8 +238,9 @@ async fn check_quiet(cluster: &Cluster) -> Check {
 /// Corrupts all copies of the sample while the last server is down, and lets the others notice.
 /// Then restarts the absent server, and checks that its intact copy is not lost.
 ///
-/// The other servers take newer snapshots meanwhile. So on the absent server, the block of the
-/// snapshot that holds the file has different neighbouring files, and is not the same chunk.
+/// A block of a snapshot is a chunk with the records of several neighbouring files. While the
+/// server is down, the others change such a neighbour, and take newer snapshots. So their block
+/// for the corrupted file is not the same chunk as the block that the absent server has.
 async fn corrupt_all_but_one(
     cluster: &Cluster,
     case: Case,

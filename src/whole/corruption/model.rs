@@ -20,8 +20,9 @@ use crate::violation::{Check, Violation, ensure};
 pub(super) const FOLDER: &str = "kept/";
 /// The *victim* is the file whose data is corrupted, and its *twin* is a copy of it. The trial
 /// copies and repairs the victim, and appends to the twin. The two share their pieces, so a
-/// corrupted piece affects both. Appended bytes are not shared: each file has its own, in a block
-/// of the snapshot.
+/// corrupted piece affects both. (A *piece* is a range of content that is stored contiguously.)
+/// Appended bytes, a file's *tail*, are not shared. Each file has its own tail, which is stored
+/// with the file's record in a block of the snapshot.
 pub(super) const VICTIM: &str = "kept/victim";
 pub(super) const TWIN: &str = "kept/twin";
 const SMALL: &str = "kept/small";
@@ -85,6 +86,7 @@ impl Model {
             Block::Piece => 1_200_000,
             Block::OnlyPiece | Block::Metadata => 30_000,
             Block::Part => PART_BYTES + 70_000,
+            // A small file starts empty, and gets all its content from the append below.
             Block::SmallFile => 0,
             Block::Tail => 100_000,
         });
@@ -129,6 +131,7 @@ impl Model {
             self.at_risk.extend(affected.into_iter().map(str::to_owned));
         }
 
+        // `second` is the same case, but its `block` and its predictions are about the second file.
         if let Some(second) = case.of_second_file() {
             let name = if second.block == Block::SmallFile { SMALL } else { MEDIUM };
             self.second = Some((name, self.files[name].slice(..SAMPLE_BYTES)));
@@ -168,8 +171,8 @@ impl Model {
         Ok(())
     }
 
-    /// Completes the unfinished upload. That is a new write, so it must be readable if it is
-    /// acknowledged.
+    /// Completes the unfinished upload. That is a new write, so the resulting file must be readable
+    /// if the completion is acknowledged.
     pub(super) async fn complete_upload(&mut self, client: &Client) -> Check {
         let Some((upload, part)) = self.unfinished.take() else { return Ok(()) };
         match client.complete_upload(&upload, vec![part], Precondition::Always).await {

@@ -2,8 +2,9 @@
 //! on all of its disks. A server needs these records to start, so it cannot repair them from its
 //! peers while it runs.
 //!
-//! A flipped bit must cause no loss. After a larger error, a salvage must keep the files that the
-//! record did not hold, and report all others.
+//! A flipped bit must cause no loss. After a larger error, the operator runs a *salvage*, which
+//! creates a new cluster from one server's data directory. The salvage must keep the files that the
+//! record did not hold, and report each file that it loses.
 
 use std::ops::Range;
 use std::path::Path;
@@ -35,7 +36,8 @@ const SALVAGED: &str = "/var/lib/salvaged";
 const OLD: &str = "kept/only-in-the-snapshot";
 /// A file that is written after the snapshot, and so is only in the log.
 const RECENT: &str = "kept/only-in-the-log";
-/// A snapshot has lists of chunks from about this many files on.
+/// About how many files a store needs before its snapshot has *lists*: chunks that refer to other
+/// chunks.
 const MANY_FILES: usize = 1040;
 /// Within this time after the last write, a server appends a *sync mark*: a record that shows that
 /// the write was durable. Without the mark, corruption would look like a torn write.
@@ -48,7 +50,8 @@ const HEAD_BYTES: usize = 24;
 const LENGTH_FIELD: Range<usize> = 4..8;
 const KIND_FIELD: usize = 20;
 
-// The values of the kind field.
+// The values of the kind field. A snapshot's record has the kind 7 if some of its chunks are stored
+// in the log, and otherwise the kind 5.
 const HEADER: u8 = 1;
 const VOTE: u8 = 2;
 const ENTRIES: u8 = 3;
@@ -73,9 +76,10 @@ enum Target {
     /// The record of the current term and vote.
     Vote,
     Snapshot,
-    /// The entry of a file that no snapshot has.
+    /// The log entry that writes the file `RECENT`, which no snapshot has.
     RecentEntry,
-    /// The block of the snapshot that describes the first files.
+    /// A block, which is a chunk of the snapshot that describes several files. The target is the
+    /// block with the first files, including `OLD`.
     Block,
     /// A chunk of the snapshot that refers to other chunks.
     List,
@@ -122,10 +126,12 @@ impl RecordCase {
 pub(super) async fn run(parent: &Cluster, case: RecordCase, rng: &mut Rng) -> Check {
     parent.note(format_args!("{case:?}"));
     let cluster = &parent.unrelated(setup(case, rng), open_archive, rng);
+    // Bootstrap the cluster, and wait until it is healthy.
     operator::found(cluster, rng)?;
     heal(cluster, rng).await?;
     let model = store(cluster, case, rng).await?;
 
+    // Kill the servers. Each stays down until its guard in `downtimes` is dropped.
     let mut downtimes = Vec::new();
     for machine in cluster.machines() {
         downtimes.push(machine.stop(Signal::Kill).await);
@@ -194,11 +200,13 @@ async fn copy_many_times(client: &Client, model: &mut Model) -> Check {
 fn corrupt(cluster: &Cluster, machine: &Machine, case: RecordCase, rng: &mut Rng) -> Check {
     let mut records = records_of(machine);
     records.retain(|record| record.is(case.target));
-    // Take the last matching record, except for a list. The last list refers to the block with the
-    // cluster's settings, without which no salvage is possible.
+    // Take the last matching record. For a list, take the first instead: the last list refers to
+    // the block with the cluster's settings, without which no salvage is possible.
     let chosen = if case.target == Target::List { records.first() } else { records.last() };
     let record = succeeds(chosen.ok_or("the disk has no such record"))?;
 
+    // Pick `ZEROED_BYTES` consecutive bytes in the head or in the payload. Either zero them all, or
+    // flip one bit among them.
     let area = if case.is_in_head { 0..HEAD_BYTES } else { HEAD_BYTES..record.bytes.len() };
     let start = rng.range(area.start as u64..(area.end - ZEROED_BYTES + 1) as u64) as usize;
     let changed = case.corruption.apply(&record.bytes[start..start + ZEROED_BYTES], rng);
@@ -280,6 +288,8 @@ async fn salvage(cluster: &Cluster, case: RecordCase, model: &Model, rng: &mut R
 /// Returns whether a salvage's report covers all `lost` files. Each file must either be named in
 /// the report, or be included in its counts of missing files and lost entries.
 fn accounts_for(report: &Report, lost: &[&str]) -> bool {
+    // `files` lists the corrupted files. `uncertain_refusals` describes the log entries that were
+    // refused when the salvage replayed them. Such a description can end with a file's name.
     let is_named = |name: &str| {
         report.files.iter().any(|it| it.as_str() == name)
             || report.uncertain_refusals.iter().any(|it| it.ends_with(name))

@@ -33,12 +33,14 @@ use crate::random::Rng;
 /// The log segment sizes from which each drive picks one. They are small, so that a short run
 /// fills, reuses and removes many segments.
 ///
-/// Two things in a server scale with the segment size:
+/// Small segments have two side effects, because a server derives other sizes from the segment
+/// size:
 ///
-/// - The size from which a write counts as large, and so is refused first on a nearly full disk.
-///   With segments below 128 KiB, that size would be lower than the manual says.
-/// - The space that the server keeps in reserve for a full disk. With these segments, the reserve
-///   may not hold one chunk. A simulated cluster can therefore stay full until its disks are
+/// - On a nearly full disk, a server refuses large writes first. The threshold for "large" shrinks
+///   with the segments. Below 128 KiB, the threshold would be lower than the manual says, so no
+///   segment here is smaller.
+/// - A server keeps some space in reserve for a full disk. With these segments, the reserve may be
+///   too small for one chunk. A simulated cluster can therefore stay full until its disks are
 ///   enlarged.
 const SEGMENT_BYTES: [u64; 3] = [128 << 10, 256 << 10, 1 << 20];
 
@@ -212,7 +214,8 @@ impl Drive {
             if rng.chance(0.5) { 1 } else { rng.below(12) }
         };
 
-        // Interrupt the batch with a simulated power failure, and then restore the power state.
+        // Run the batch with a power failure scheduled, so that its remaining calls fail. This only
+        // serves to cut the batch short, so restore the previous power state afterwards.
         self.fail_after(calls);
         self.finish_batch();
         let mut state = self.state();

@@ -29,7 +29,7 @@ impl Drive {
     pub(crate) fn corruption(&self, rng: &mut Rng, data: &Path) -> Option<String> {
         let files = self.exposed(data)?;
         // File contents fill most sectors, so the structure at a file's start would seldom be hit
-        // by chance. Sometimes consider only the first sectors of each file.
+        // by chance. So in two of five cases, consider only the first 1 or 16 sectors of each file.
         let per_file = *rng.pick(&[1, 16, usize::MAX, usize::MAX, usize::MAX]);
         let sectors: Vec<_> = files
             .iter()
@@ -152,11 +152,14 @@ impl Drive {
 
         let mut exposed = Vec::new();
         for (name, file) in self.log_files(data)? {
-            // A killed process may have left a mark that is not durable.
+            // A killed process may have left a mark that is not durable. A power failure could
+            // still remove that mark, and corruption before it would then look like a torn write.
             if !lock(&file).is_synced() {
                 return None;
             }
             let is_exposed = |sector: &Range<usize>| {
+                // Segment names sort in log order, so this covers all earlier segments, and the
+                // mark's own segment up to the mark.
                 let is_before_mark = (&name, sector.end) <= (&mark_file, mark_offset);
                 name.ends_with(".pack") || (name.ends_with(".log") && is_before_mark)
             };

@@ -7,9 +7,14 @@
 //! | `browse/`, `page/` | the files of the page, and those that it shares with the laboratory |
 //! | `v1/...` | the routes of the HTTP API that the page needs, if they respond with JSON |
 //! | `servers` | the status of each endpoint |
-//! | `content?name=` | a file to download; with `picture=SUBTYPE` to show; with `first=N` its beginning |
-//! | `changes?prefix=` | a server-sent event whenever such files may have changed |
-//! | `archive/...` | the `points`; and with `point=` and `name=`: `files`, `content` and `restore` |
+//! | `content?name=` | a file, as a download |
+//! | `content?name=&picture=SUBTYPE` | a file, as an image that the page can display |
+//! | `content?name=&first=N` | the first N bytes of a file |
+//! | `changes?prefix=` | a server-sent event whenever files with that prefix may have changed |
+//! | `archive/points` | the list of the archive's restore points |
+//! | `archive/files?point=&name=` | the listing of a folder in a restore point |
+//! | `archive/content?point=&name=` | a file of a restore point, as a download |
+//! | `archive/restore?point=&name=` | a `POST` that restores a file or a folder into the cluster |
 
 mod past;
 mod streams;
@@ -62,7 +67,7 @@ struct Site {
     past: Option<Past>,
     /// A random token that must be the first segment of every path.
     secret: String,
-    /// A one-time substitute for the secret.
+    /// A one-time substitute for the secret, for a URL that other users of the machine might see.
     ticket: String,
     is_ticket_used: AtomicBool,
     /// Limits the number of request bodies in memory.
@@ -116,6 +121,7 @@ async fn respond(request: HttpRequest, body: Payload, site: Data<Site>) -> HttpR
 
     let client = &site.client;
     let query = request.query_string();
+    // The path is empty or begins with a slash, so `[1..]` skips an empty first part.
     let answer = match path.splitn(3, '/').collect::<Vec<_>>()[1..] {
         ["v1", route] if route.split('/').next().is_some_and(|it| ROUTES.contains(&it)) => {
             forward(&site, &request, path, body).await

@@ -113,6 +113,7 @@ impl Past {
                  another one"
             ))
         })?;
+        // The empty name selects all files, and the closure ignores the progress.
         let files = Arc::new(point.files("", &|_| {}).await?);
         *open = Some((id, files.clone()));
         Ok(files)
@@ -122,15 +123,18 @@ impl Past {
 /// Returns one page of the files and folders that are directly in `folder`. The page begins behind
 /// the entry named `after`.
 fn listing(Files { files, lost, loss, .. }: &Files, folder: &str, after: &str) -> Value {
-    // If the archive is corrupted, warn about it. `loss` is a message about the whole restore
-    // point. If there is none, describe the `lost` files in this folder.
+    // If the archive is corrupted, warn about it. `lost` has the lost files whose names are known,
+    // each with the reason. `loss` is a message about any other loss in the restore point, such as
+    // files whose names are unknown. Prefer that message, and otherwise describe the `lost` files
+    // in this folder.
     let mut lost = lost.iter().filter(|(name, _)| name.starts_with(folder));
     let loss = loss.clone().or_else(|| {
         let (name, why) = lost.next()?;
         Some(format!("`{name}` and {} other files in this folder are lost: {why}", lost.count()))
     });
 
-    // The files are sorted by name, so those in a subfolder are adjacent and become one entry.
+    // The files are sorted by name. The first page starts at the first name in `folder`, and a
+    // later page behind `after`. The files in a subfolder are adjacent, and become one entry.
     let start = files.partition_point(|it| it.details.info.name.as_str() <= folder.max(after));
     let mut rest = &files[start..];
     let mut entries: Vec<Value> = Vec::new();
@@ -199,6 +203,7 @@ fn restore(client: Client, files: Files, replace: bool) -> HttpResponse {
         let loss = files.loss.clone();
         let work = async {
             let source = files.into_backup(Arc::new(|_| {})).await?;
+            // Refuse the restore if a bucket's lifecycle rules would delete restored files at once.
             let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().cast_signed();
             let expiry = Some((Timestamp::from_seconds(now), Expired::Refuse));
             let options = RestoreOptions { replace, expiry, ..RestoreOptions::default() };
@@ -214,6 +219,7 @@ fn restore(client: Client, files: Files, replace: bool) -> HttpResponse {
                 Err(error) => json!({ "error": error.to_string() }),
             },
         };
+        // Add the message about what corruption has destroyed in the restore point, if anything.
         last_line["loss"] = loss.into();
         drop(sender.send(line(last_line)).await);
     });

@@ -23,7 +23,7 @@ const PICTURES: [&str; 7] = ["avif", "bmp", "gif", "jpeg", "png", "svg+xml", "we
 /// runs no script, and loads nothing.
 const SANDBOX: &str = "sandbox; default-src 'none'; style-src 'unsafe-inline'";
 
-/// The shortest time between two events.
+/// The shortest time between two change notifications.
 const EVENT_INTERVAL: Duration = Duration::from_millis(400);
 
 #[derive(Default, Deserialize)]

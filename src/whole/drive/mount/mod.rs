@@ -1,6 +1,9 @@
 //! A [`Mount`] is a simulated drive as one server process sees it. It serves the system calls of
 //! the process, and replaces the server's disk thread. Only batches of log writes take virtual
 //! time; all other calls complete at once.
+//!
+//! The drive keeps the operator's files, such as the settings, in a separate map named `texts`. No
+//! fault affects those files. All other files are in the simulated file system, below `root`.
 
 mod black_box;
 
@@ -90,6 +93,7 @@ impl FileSystem for Mount {
     }
 
     fn append(&self, path: &Path, lines: &str) -> io::Result<()> {
+        // The file is stored like the operator's files, so the append cannot fail.
         let mut state = self.drive.state();
         let (text, _version) = state.texts.entry(path.to_owned()).or_default();
         text.push_str(lines);
@@ -101,11 +105,14 @@ impl FileSystem for Mount {
     }
 
     fn locate(&self, path: &Path) -> DataPath {
+        // The mount has two roles: it serves the path's system calls (as a `Volume`), and replaces
+        // the disk thread (as a `Simulator`).
         let mount = Arc::new(self.clone());
         DataPath::on(mount.clone(), path).simulated(mount, self.drive.segment_bytes())
     }
 
     fn native_path(&self, _: &Path) -> PathBuf {
+        // A state machine's database bypasses this file system, and needs a real directory.
         self.drive.state().database.clone().unwrap_or_default()
     }
 
@@ -151,6 +158,7 @@ impl Simulator for Mount {
         });
     }
 
+    /// Runs the scheduled batch now, if there is one.
     fn finish(&self) {
         if !self.has_ended() {
             self.drive.finish_batch();
@@ -260,6 +268,7 @@ impl VolumeFile for Handle {
     }
 
     fn allocate(&self, bytes: u64) -> io::Result<bool> {
+        // `true` means that this file system can allocate space without writing zeros.
         self.set_len(bytes.max(self.node.bytes())).map(|()| true)
     }
 
