@@ -49,10 +49,10 @@ pub struct Limits {
     pub uncommitted_bytes: u64,
     /// Maximum reads waiting for confirmation.
     pub pending_reads: usize,
-    /// Maximum entries before the end of a snapshot that remain in the log, for followers that are
-    /// slightly behind.
+    /// After a snapshot, the log keeps up to this many of the last entries that the snapshot
+    /// covers. A follower that is slightly behind can then catch up without the snapshot.
     pub kept_entries: u64,
-    /// Maximum payload bytes before the end of a snapshot that remain in the log.
+    /// Maximum total payload bytes of the entries that `kept_entries` keeps.
     pub kept_bytes: u64,
 }
 

@@ -23,9 +23,11 @@ pub struct PersistentState {
     pub log: Vec<EntryMeta>,
     /// Set if the disk was formatted for a server that joins, or rejoins, an existing cluster. The
     /// server does not know what it voted for and acknowledged before. So it neither votes nor
-    /// acknowledges entries until a quorum has committed an entry without it. As an exception, an
-    /// initial member with this mark votes in the first election, between servers whose logs are
-    /// empty.
+    /// counts towards a quorum until the other servers have committed a new entry without its help,
+    /// and it has stored that entry.
+    ///
+    /// As an exception, an initial member with this mark votes in the cluster's first election, in
+    /// which all logs are empty.
     pub recovering: bool,
 }
 

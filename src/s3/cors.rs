@@ -63,6 +63,7 @@ pub(crate) async fn share(
     response: &mut Response,
 ) {
     let method = head.header(REQUEST_METHOD).unwrap_or(head.method.as_str());
+    // After a 5xx error, the leader may be unreachable, so use the local copy at once.
     let asks_leader = may_ask_leader && !response.status().is_server_error();
     let rules = rules(host, &head.bucket, asks_leader).await;
     if let Some(rule) = rules.iter().find(|rule| rule.allows(origin, method, &[])) {

@@ -36,8 +36,9 @@ impl<T> OrS3<T> for Result<T, ClientError> {
 
 fn of_refusal(refusal: &Refusal) -> S3Error {
     let code = match refusal {
-        // The empty ID is `AccessKey::ANONYMOUS`, which is not a stored key. Here it means that a
-        // permission is missing, not that the client has sent an unknown key.
+        // The empty ID is `AccessKey::ANONYMOUS`. The store has no such key, so this is how it
+        // refuses an anonymous request. Report a missing permission, because the client has not
+        // sent an unknown key.
         Refusal::NoSuchAccessKey { id } if id.is_empty() => {
             return s3_error!(AccessDenied, "the access key lacks this right in the bucket");
         }
@@ -53,6 +54,7 @@ fn of_refusal(refusal: &Refusal) -> S3Error {
         Refusal::WrongSize { .. } | Refusal::NameExists { .. } => {
             return custom(StatusCode::BAD_REQUEST, "InvalidWriteOffset", refusal);
         }
+        // This key is an idempotency key, which is derived from the client token.
         Refusal::KeyReused { .. } => {
             let message = "the client token was used for another request";
             return custom(StatusCode::BAD_REQUEST, "IdempotencyParameterMismatch", &message);

@@ -27,7 +27,8 @@ pub type Reservation = Box<dyn Any>;
 pub enum Direction {
     /// The body that the server receives.
     Request,
-    /// Like `Request`, for a content that is sent to the cluster in several chunks.
+    /// Like `Request`, for an upload that is large enough to be sent to the cluster in several
+    /// chunks.
     ChunkedRequest,
     /// The body that the server sends.
     Response,
@@ -48,7 +49,8 @@ pub trait Host {
     /// progress.
     fn writer(&self) -> Option<Client>;
 
-    /// Returns whether all servers support writes that record their author.
+    /// Returns whether all servers support writes that record their author, which for S3 is the
+    /// access key and the client's address.
     fn keeps_authors(&self) -> bool {
         false
     }
@@ -64,7 +66,7 @@ pub trait Host {
     ) -> Pin<Box<dyn Future<Output = Option<Reservation>> + '_>>;
 
     /// Returns the memory budget for one upload by this access key. An upload always has memory for
-    /// one chunk, and uses this budget to keep more chunks in flight.
+    /// one chunk, and uses this budget to keep more chunks in flight. The default has no limit.
     fn chunk_memory(&self, _access_key: &str) -> ChunkMemory {
         ChunkMemory::new(|_| true)
     }

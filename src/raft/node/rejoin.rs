@@ -1,5 +1,5 @@
 //! A server whose disk was formatted after the cluster was bootstrapped must recover before it
-//! votes or counts towards a quorum (TRAPS 34 and 45).
+//! votes or counts towards a quorum (entries 34 and 45 of `docs/traps.md`).
 //!
 //! The server may have voted and acknowledged entries before, but no longer remembers doing so. To
 //! recover, the server sends `Rejoin` to the leader, the leader appends a *recovery entry*, and a
@@ -16,23 +16,33 @@
 //!
 //! # Bootstrapping
 //!
-//! **Initial members recover as well** if their disk is marked as recovering. `jangada init` sets
-//! that mark, because an operator may run it again after losing a disk. The logs of the other
-//! members show whether the cluster is really new. There are three cases:
+//! To *bootstrap* a cluster is to elect its first leader from among its *initial members*. An
+//! operator prepares the disk of each initial member with `jangada init`, but may also run that
+//! command again after losing a disk. Such a *reinitialized* server cannot tell from its own disk
+//! whether the cluster is new. So `jangada init` always marks the disk as recovering.
 //!
-//! - In a new cluster, all logs are empty. Servers with empty logs grant each other pre-votes and
-//!   votes. A server that wins the pre-votes of a majority, or votes for one that did, bootstraps
-//!   the cluster and has nothing to recover. So a majority elects the first leader without waiting
-//!   for the other members. Members that start late then recover through that majority.
-//! - While a majority of the initial members has entries on disk, no server with an empty log wins
-//!   the pre-votes of a majority. A server may skip the pre-vote, if it is told to start an
-//!   election or if pre-vote is off, but recovering servers refuse to vote in such an election. So
-//!   a reinitialized server recovers like any other.
-//! - Only a minority of the initial members has entries, because others have left the cluster or
-//!   never started. The servers with empty logs could then win the pre-vote. To prevent a second
-//!   bootstrap, a recovering server with the pre-votes of a majority waits until all members have
-//!   replied or its election timer fires, and does not bootstrap if any of them refuses. So it is
-//!   enough that one member with entries is reachable.
+//! A new cluster has no leader to recover from, so its first election needs an exception. The
+//! exception must not let reinitialized servers bootstrap a second cluster. The *pre-vote*, a trial
+//! election that changes no term, shows whether the cluster is really new:
+//!
+//! 1. A recovering initial member with an empty log may ask for pre-votes. It also grants them to
+//!    other servers with empty logs. A member that has entries refuses.
+//! 2. After a majority has granted its pre-votes, the server waits until all voters have replied or
+//!    its election timer fires. If any of them has refused, it does not bootstrap.
+//! 3. Otherwise, the server starts the real election. The cluster is new, so neither the candidate
+//!    nor the servers that vote for it have anything to recover.
+//!
+//! An election skips the pre-vote if pre-vote is off, or if the candidate was told to start it.
+//! Recovering servers never vote in such an election.
+//!
+//! The outcome depends on how many initial members have entries on disk:
+//!
+//! - None: a majority elects the first leader, and does not need the other members. Members that
+//!   start late then recover through that majority.
+//! - A majority: no server with an empty log can win the pre-vote. A reinitialized server recovers
+//!   like any other.
+//! - A minority, because the others have left the cluster or never started: the servers with empty
+//!   logs are a majority. Rule 2 stops them, as long as one member with entries is reachable.
 //!
 //! # Limits
 //!
@@ -44,9 +54,9 @@
 //!
 //! - None of the initial members that have entries can be reached.
 //! - The only initial member is initialized again.
-//! - A server took part in the first election, but never received an entry. It has recovered, so it
-//!   does not wait for all replies, and a refusal does not stop it. Together with reinitialized
-//!   servers, it can form a majority.
+//! - A server took part in the first election, but never received an entry. Its log is empty, but
+//!   it is no longer recovering, so rule 2 does not apply to it. It can win an election with the
+//!   votes of reinitialized servers, even if a member with entries refuses.
 //!
 //! A server that starts late cannot be distinguished from a reinitialized one. So it cannot replace
 //! an initial member that fails before the late server has recovered.
@@ -89,6 +99,8 @@ impl Node {
     /// goes only to a candidate that has won the pre-vote. Only such a candidate knows that a
     /// majority has empty logs.
     pub(super) fn may_bootstrap_with(&self, request: &RequestVote) -> bool {
+        // All servers have the same options. So with pre-vote on, a candidate that asks for a real
+        // vote has won the pre-vote, unless it was told to start the election (`forced`).
         let has_won_pre_vote = self.options.pre_vote && request.forced.is_none();
         self.may_bootstrap()
             && request.last_log == Position::default()
@@ -128,6 +140,7 @@ impl Node {
     ) {
         let term = self.current_term;
         let last = self.log.last().index;
+        // Only a leader that accepts writes can append a recovery entry. The peer will ask again.
         if self.refusal().is_some() {
             return;
         }
@@ -138,6 +151,7 @@ impl Node {
         // Assign one recovery entry to each incarnation of the peer, however often it asks.
         let entry = match peer.quorum_status {
             QuorumStatus::Recovering { life: known_life, entry } if known_life == life => entry,
+            // This is a delayed request from an incarnation that has already recovered.
             QuorumStatus::Recovered { life: known_life } if known_life == life => return,
             // Allow one uncommitted recovery entry per peer, or a flood of requests would fill the
             // log. The peer continues asking, and gets a new entry once the pending entry is
@@ -157,9 +171,11 @@ impl Node {
         context.send(from, RejoinReply { term, life, entry });
     }
 
-    /// Appends the entry that a recovering server waits for: a no-op, or the initial configuration
-    /// if the log does not contain a configuration. An initial member stores the initial
-    /// configuration outside the log, and so has lost it with its disk.
+    /// Appends a recovery entry, which is usually a no-op.
+    ///
+    /// The recovering server must also learn who the members are. But the initial configuration is
+    /// stored outside the log, at index 0, so replication does not restore it. If that is still the
+    /// latest configuration, the recovery entry is a copy of it.
     fn append_for_recovery(&mut self, context: &mut Context<'_>) {
         if self.log.configured_at() > Index(0) {
             self.append_no_op(context);
@@ -202,6 +218,7 @@ impl Node {
 
         if self.durable_index >= entry.index {
             self.end_recovery(context);
+            // The reply tells the leader that this server is no longer recovering.
             self.reply_matched(context);
         }
     }

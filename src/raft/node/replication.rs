@@ -12,8 +12,12 @@
 //! space.
 //!
 //! A *round* is a numbered heartbeat to all peers. The *base* of a log is the position just before
-//! its first entry. "TRAPS 5" refers to an entry of `docs/traps.md`. Code under `is_on(Bug::..)` is
-//! a deliberate bug, which tests enable to show that they detect it.
+//! its first entry. A server is *recovering* if it has lost its disk, and does not count towards a
+//! quorum again yet (`rejoin.rs`).
+//!
+//! Sections and figures are those of the Raft paper. "TRAPS 5" refers to an entry of
+//! `docs/traps.md`. Code under `is_on(Bug::..)` is a deliberate bug, which tests enable to show
+//! that they detect it.
 
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
@@ -119,6 +123,8 @@ impl Node {
             // Record the message as in flight, or stop if it may not be sent now.
             let is_pipelining_off = limits.window_messages == 0;
             if is_pipelining_off {
+                // `next_index` moves only with a reply, so this message repeats the entries of the
+                // one in flight. It is sent only if it also has newer entries.
                 if !peer.supersede_in_flight(sent) {
                     return;
                 }
@@ -224,8 +230,11 @@ impl Node {
         entries: &[EntryMeta],
         context: &mut Context<'_>,
     ) {
-        // Drop a malformed message as if it had been lost. Likewise, if the leader is transferring
-        // leadership to this server, drop its earlier messages, which would cancel the pre-vote.
+        // Drop two kinds of message as if they had been lost:
+        //
+        // - A malformed message.
+        // - A delayed message from before the leader told this server to take over. Handling it
+        //   would make this server a follower again, and so cancel its pre-vote.
         if !self.is_plausible(&append, entries) || self.was_told_to_campaign_after(append.round) {
             return;
         }
@@ -234,6 +243,7 @@ impl Node {
         // Rule 2: the log must contain `prev_log`.
         if !self.has_prev_log(&append) {
             let prev = append.prev_log.index;
+            // The hint is the last entry that may still agree with the leader's log.
             let hint = self.log.last_within(append.prev_log);
             return self.reply_to_leader(AppendOutcome::Rejected { prev, hint }, context);
         }
@@ -252,13 +262,18 @@ impl Node {
         self.maybe_end_recovery(context);
     }
 
-    /// Returns whether a correct leader can have sent this message (TRAPS 9). The message must
-    /// carry as many entries as it says, and their terms must never decrease. If one of its entries
-    /// has the index of this server's base (the last compacted entry), it must also have the same
-    /// term, because the base is committed.
+    /// Returns whether a correct leader can have sent this message (TRAPS 9):
+    ///
+    /// - The message carries as many entries as it says.
+    /// - The terms never decrease, from `prev_log` through the entries to the message's own term.
+    /// - The message agrees with this server's base (the last compacted entry), which is committed.
+    ///   That is, an entry at the index of the base has the term of the base.
     fn is_plausible(&self, append: &AppendEntries, entries: &[EntryMeta]) -> bool {
         let AppendEntries { term, prev_log, last, .. } = *append;
         let base = self.log.base();
+        // Find the message's entry at the index of the base. If `prev_log` is at 10 and the base at
+        // 13, that is `entries[2]`. Subtracting indexes saturates at 0, so the offset is `None` if
+        // all entries follow the base.
         let base_offset = (base.index - prev_log.index).checked_sub(1);
         let entry_at_base = base_offset.and_then(|offset| entries.get(offset as usize));
         let entry_terms = entries.iter().map(|entry| entry.term);
@@ -321,14 +336,15 @@ impl Node {
             );
         }
 
-        // Having heard from the leader, this server promises to elect no other for a while. That
-        // promise is derived from `leader.heard_at`, so end any recorded earlier promise to the
-        // same leader.
+        // Having heard from the leader, this server promises to elect no other for the minimum
+        // election timeout, counted from `leader.heard_at`. `self.promise` holds what remains of an
+        // earlier promise. If that was made to the same leader, the new promise replaces it.
         if self.promise.to == Some(from) {
             self.promise.until = self.promise.until.min(context.now);
         }
 
         self.set_election_deadline(self.new_election_deadline(context));
+        // There is a leader again, so end the quick election retries that follow a leader's exit.
         self.fast_failover_until = context.now;
         if let Role::Follower(Follower { leader: Some(leader), .. }) = &mut self.role {
             leader.heard_at = context.now;
@@ -419,10 +435,15 @@ impl Node {
 
     /// Records that the entries up to `last`, whose write was requested in `term`, are durable.
     ///
-    /// The report is ignored if the log was truncated after the write was requested, even if the
-    /// same entries were appended again (TRAPS 15). The report of the write that truncated the log
-    /// follows later, and covers all remaining entries. Comparing terms is enough, because no entry
-    /// is replaced in the term in which its write was requested.
+    /// The disk reports each completed write, but the report may be about entries that have been
+    /// replaced since (TRAPS 15). For example, a follower requests a write up to index 8 in term 2,
+    /// and the leader of term 3 then replaces entries 7 and 8. The report of the first write does
+    /// not mean that the new entries are durable.
+    ///
+    /// So a report is ignored if the log was truncated after its write was requested, even if the
+    /// same entries were appended again. Nothing is lost: the write that truncated the log reports
+    /// later, and covers all remaining entries. Comparing terms is enough to tell the order,
+    /// because no entry is replaced in the term in which its write was requested.
     pub(super) fn on_persisted(&mut self, term: Term, last: Index, context: &mut Context<'_>) {
         let mut replaced = term < self.truncated_in;
         if is_on(Bug::TrustsStaleDiskReports) {
@@ -435,6 +456,7 @@ impl Node {
         match &self.role {
             Role::Leader(_) => {
                 self.advance_commit(context);
+                // A leadership transfer may have been waiting for this write.
                 self.advance_handover(self.id, context);
             }
             Role::Follower(Follower { leader: Some(leader), .. }) if leader.reply_pending => {
@@ -463,7 +485,8 @@ impl Node {
             return;
         }
 
-        // Record what the reply says about the peer, whether or not its log matched.
+        // Record what the reply says about the peer, whether or not its log matched. The reply may
+        // end the peer's recovery, so that its entries start to count towards a quorum.
         let timeout = self.late_reply_threshold();
         let Role::Leader(leader) = &mut self.role else { return };
         let latest_round = leader.round;
@@ -488,6 +511,8 @@ impl Node {
                 let advanced = peer.on_matched(index);
                 peer.adjust_window(in_flight_before, is_quorum_late);
                 if advanced {
+                    // A reply to any later round is newer than this acknowledgement. That is how
+                    // `detect_rollback` tells lost entries from a delayed rejection.
                     peer.matched_round = latest_round;
                 }
                 if starts_to_count || (advanced && index > committed) {
@@ -565,6 +590,8 @@ impl Node {
         let before = std::mem::replace(&mut self.commit_index, index);
         context.effects.push(Effect::Commit(index));
 
+        // The newly committed entries hold no configuration if even the log's latest one was
+        // committed before.
         if self.log.configured_at() <= before {
             return;
         }

@@ -4,7 +4,11 @@
 //!
 //! A *round* is a numbered heartbeat from the leader to all peers. A quorum's replies to a round
 //! confirm that the leader still leads. They also give it a *lease*: a short time in which no other
-//! leader can be elected, so that it may answer reads without another round.
+//! leader can be elected, so that it may answer reads without another round. The lease relies on
+//! each follower's *promise* to elect no other leader for the minimum election timeout.
+//!
+//! Each voter has a *priority*. A leader transfers leadership to a voter with a higher priority,
+//! once that voter has passed a `Trial` of its speed.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -40,7 +44,7 @@ pub(crate) struct KnownLeader {
     pub(crate) id: ServerId,
     /// When the leader was last heard from.
     pub(crate) heard_at: Time,
-    /// Whether the leader's process was found to have ended since then.
+    /// Whether this server has learned, after `heard_at`, that the leader's process has exited.
     pub(crate) gone: bool,
     /// The latest round that was heard from the leader.
     pub(crate) round: Round,
@@ -98,9 +102,12 @@ pub(crate) struct Leader {
     pub(crate) no_commit_before: Option<Time>,
     /// The leadership transfer in progress.
     pub(crate) handover: Option<Handover>,
-    /// Rounds up to this one give no lease. It is set when a leadership transfer is aborted,
-    /// because the target may still start its election. It is also set when the timings change or
-    /// the clock goes backwards.
+    /// Only rounds after this one give a lease. The leader sets it to the current round whenever
+    /// the replies so far no longer rule out another leader:
+    ///
+    /// - A leadership transfer is aborted, but its target may still start an election.
+    /// - The timings change, so the followers' promises may end before the lease would.
+    /// - The clock goes backwards, so the age of the rounds is unknown.
     pub(crate) last_round_without_lease: Round,
     /// Until this time, the leader does not transfer leadership because of priorities.
     pub(crate) priority_backoff_until: Time,
@@ -203,8 +210,9 @@ pub(crate) struct Trial {
     /// A no-op that was appended for the test. To pass, the tested server must store it, and it
     /// must be committed, before `until`.
     pub(crate) entry: Index,
-    /// The index that the server must have applied. The leader had applied it one round before the
-    /// trial.
+    /// To pass, the server must also have applied the log up to this index. It is the leader's
+    /// applied index from one round before the trial, because the peers' reports always lag a
+    /// little.
     pub(crate) applied: Index,
     /// The end of the trial.
     pub(crate) until: Time,

@@ -6,10 +6,11 @@
 //! intact follower never does that, because within a term it never replaces entries that agree with
 //! the leader's.
 //!
-//! The rejection is proof only if it answers a message that the leader sent after it had received
-//! the acknowledgement. Any other rejection may just be delayed, or be from before a loss of the
-//! disk. The leader can tell, because each reply names the latest *round* (numbered heartbeat) that
-//! the follower has seen.
+//! Replies can be delayed, so the rejection is proof only if it is newer than the acknowledgement.
+//! An older one may be from before the follower had the entry, or from before a loss of its disk.
+//! To tell the order, the leader uses *rounds*, which are numbered heartbeats. Each reply names the
+//! latest round that the follower has seen. If the acknowledgement arrived during round 7, a
+//! rejection that names round 8 must be newer.
 //!
 //! A server that lost entries may also have forgotten a vote that elected another leader in a later
 //! term. The current leader must not use such a server to commit entries or confirm reads. So the
@@ -47,7 +48,8 @@ impl Node {
         let Some(peer) = leader.peer_mut(from) else { return false };
         let acknowledged = peer.match_index;
         // `hint` is the peer's last entry that may agree with the leader's log. If the peer still
-        // had the acknowledged entry, `hint` would be that entry or a later one.
+        // had the acknowledged entry, `hint` would be that entry or a later one. So a lower index
+        // shows the loss, and so does a lower term, because terms never decrease along a log.
         let has_lost_entry =
             hint.index < acknowledged || self.log.term_at(acknowledged) > Some(hint.term);
         let is_recovering = !peer.counts_for_quorum() || reply.recovering;
@@ -59,12 +61,14 @@ impl Node {
         // and the other servers have committed that entry.
         peer.reset(last);
         peer.heard_at = Some(context.now);
-        // `life` identifies the peer's recovery. A random value differs from any that the peer
-        // itself sends in a `Rejoin`.
+        // `life` is the ID of a recovery. A server that knows that it has lost its disk picks the
+        // ID itself, and sends it in a `Rejoin`. This peer does not know, so the leader picks a
+        // random ID, which no `Rejoin` will match.
         let life = Ticket(context.rng.next_u64());
         let entry = Position::new(self.current_term, last.next());
         peer.quorum_status = QuorumStatus::Recovering { life, entry };
 
+        // Report the lost entries: those after `hint`, and at least the acknowledged one.
         let first_lost = hint.index.min(acknowledged.previous()).next();
         context.effects.push(Effect::RolledBack {
             peer: from,

@@ -5,6 +5,12 @@
 //! A *round* is a numbered heartbeat to all peers. A follower that receives one *promises* to elect
 //! no other leader for the minimum election timeout, and the leader's read *lease* relies on those
 //! promises. Both must stay safe when the timings change or the clock goes backwards.
+//!
+//! *Fast failover* is a period in which a server retries failed elections quickly. It begins when
+//! the server finds that the leader's process has exited, and lasts for the minimum election
+//! timeout.
+//!
+//! Code under `is_on(Bug::..)` is a deliberate bug, which tests enable to show that they detect it.
 
 use std::time::Duration;
 
@@ -53,6 +59,7 @@ impl Node {
             Role::Leader(Leader { no_commit_before: Some(commits_resume_at), .. })
                 if context.now >= *commits_resume_at =>
             {
+                // Commits were on hold until the lease of a deposed leader had expired.
                 self.advance_commit(context);
             }
             Role::Leader(_) => {
@@ -117,8 +124,8 @@ impl Node {
         // The followers' promises so far were made under the old timings, and may end before a
         // lease under the new timings would. So the rounds so far give no lease.
         leader.last_round_without_lease = leader.round;
-        // No follower has had to reply within the new timeouts yet, so check-quorum counts from
-        // now.
+        // `confirmed.1` is the time from which the check-quorum timeout counts. Restart it, so that
+        // a shorter timeout does not make the leader step down at once.
         leader.confirmed.1 = context.now;
         leader.priority_backoff_until =
             leader.priority_backoff_until.min(context.now + timing.priority_backoff());
@@ -140,7 +147,8 @@ impl Node {
         self.promise.until = self.promise.until.min(now + timing.election_timeout_min);
         self.fast_failover_until = self.fast_failover_until.min(now + timing.election_timeout_min);
 
-        // Leave the role's timers alone if the next deadline is still within the timings.
+        // The jump is harmless if the next deadline is no further away than it normally can be.
+        // In that case, leave the role's timers alone.
         let longest_wait = match self.role {
             Role::Leader(_) => timing.heartbeat,
             _ => timing.election_timeout_max,
@@ -176,10 +184,13 @@ fn clamp_leader_timers(leader: &mut Leader, now: Time, timing: &Timing) {
     leader.last_round_without_lease = leader.round;
     leader.elected_at = now.min(leader.elected_at);
     leader.priority_backoff_until = now.min(leader.priority_backoff_until);
+    // A speed test of a possible successor cannot be timed any more, so cancel it.
     leader.trial = None;
+    // It is unknown how much of a deposed leader's lease is left, so begin that wait again.
     if let Some(commits_resume_at) = &mut leader.no_commit_before {
         *commits_resume_at = now + timing.election_timeout_max;
     }
+    // Let a leadership transfer time out at once.
     if let Some(handover) = &mut leader.handover {
         handover.until = now;
     }

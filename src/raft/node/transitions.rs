@@ -5,6 +5,11 @@
 //! timeout. The leader's read *lease* relies on that promise, so a follower records it before it
 //! changes its role. An election is *forced* if an operator, or a leader that transfers leadership,
 //! has requested it.
+//!
+//! Each voter has a *priority*, and a leader transfers leadership to a voter whose priority is
+//! higher than its own.
+//!
+//! Code under `is_on(Bug::..)` is a deliberate bug, which tests enable to show that they detect it.
 
 use std::time::Duration;
 
@@ -102,8 +107,10 @@ impl Node {
         assert!(self.may_campaign(), "invariant: only voters stand, and know what they promised");
         self.refuse_reads(context);
         let mut campaign = self.new_campaign(forced, context);
-        // Right after the leader's process has exited (fast failover), election deadlines are very
-        // short. Extend the deadline, so that the vote gets as much time as the pre-vote took.
+        // Right after the leader's process has exited, elections are retried with very short
+        // deadlines (fast failover). On a slow link, such a deadline could pass before the votes
+        // arrive. The pre-vote has just made the same round trip, so add the time that the failover
+        // has taken so far. Outside of a fast failover, this adds nothing.
         campaign.election_deadline =
             campaign.election_deadline + self.fast_failover_elapsed(context.now);
         self.record_promise(context.now);
@@ -121,6 +128,8 @@ impl Node {
             configuration.is_voter(self.id) && configuration.priority(self.id) > 0
         };
         let configured_at = self.log.configured_at();
+        // The server is being removed if the previous configuration let it campaign, and the latest
+        // one is not committed yet.
         let is_removal_uncommitted = || {
             let (_, previous) = self.log.configuration_at(configured_at.previous());
             configured_at > self.commit_index && is_eligible(previous)
@@ -137,8 +146,9 @@ impl Node {
         };
         let no_commit_before = self.end_of_deposed_lease(campaign, context.now);
 
-        // An election that was not forced means that a server has failed, perhaps the preferred
-        // leader. Wait longer before transferring leadership by priority.
+        // Choose how long to wait before transferring leadership to a voter with a higher priority.
+        // An election that was not forced means that a server has failed, perhaps that very voter.
+        // So the wait is longer in that case.
         let backoff = match campaign.forced {
             Some(_) => self.options.timing.election_timeout_max,
             None => self.options.timing.priority_backoff(),
@@ -189,13 +199,14 @@ impl Node {
         if is_on(Bug::ForcedElectionsBreakLeases) {
             return None;
         }
+        // `early` means that some voter voted before its promise to that leader had expired.
         let broke_promise = campaign.early && campaign.forced == Some(ForcedBy::Operator);
         if !broke_promise || !self.options.leases {
             return None;
         }
 
-        // The lease ends before the voters' promises would have, which last for the minimum
-        // election timeout. Wait a ninth longer than that, in case this server's clock runs fast.
+        // A lease is shorter than the minimum election timeout, so waiting for that timeout
+        // outlasts it. Add a ninth in case this server's clock runs fast: 150 ms become 167 ms.
         let wait = self.options.timing.election_timeout_min.saturating_mul(10) / 9;
         Some(now + wait)
     }
@@ -207,7 +218,7 @@ impl Node {
         context.effects.push(Effect::Became { role, term, leader, why });
     }
 
-    /// Sets the term and the vote, and tells the driver to make them durable.
+    /// Sets the term and the vote, and emits the effect that makes them durable.
     pub(super) fn save_vote(
         &mut self,
         term: Term,

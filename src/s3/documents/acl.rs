@@ -1,6 +1,14 @@
 //! Parses and generates S3's access control lists (ACLs). Only two ACLs are supported, `private`
 //! and `public-read`, so an ACL is represented by the boolean `is_public`. As at Amazon, the
 //! ownership controls of a bucket say whether ACLs apply to it.
+//!
+//! The file store has two flags for a bucket, with similar names:
+//!
+//! - `public_acls` says whether ACLs are enabled, for the bucket and for its objects.
+//! - `has_public_acl` says whether the bucket's own ACL is `public-read`.
+//!
+//! The parsers refuse unknown XML elements: each accessor of `Node` removes the elements that it
+//! returns, and `finish` fails if any are left.
 
 use jangada_files::BucketChange;
 
@@ -129,6 +137,7 @@ pub(crate) fn show(is_public: bool) -> Response {
 /// Sets the ACL of a bucket. Making the bucket public also enables ACLs for it.
 pub(crate) fn set(change: &mut BucketChange, is_public: bool) {
     change.has_public_acl = Some(is_public);
+    // `None` leaves the setting as it is: a private ACL does not disable the ACLs of the objects.
     change.public_acls = is_public.then_some(true);
 }
 

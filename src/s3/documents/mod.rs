@@ -32,17 +32,21 @@ pub(crate) fn show(
     let has_policy = !settings.public_read.is_empty() || !settings.public_list.is_empty();
     let not_found = |code| Err(missing(subresource, code));
     match subresource {
+        // The bucket's own ACL (`has_public_acl`) counts only if ACLs are enabled (`public_acls`).
         "acl" => Ok(acl::show(settings.public_acls && settings.has_public_acl)),
         "cors" if settings.cors.is_empty() => not_found("NoSuchCORSConfiguration"),
         "cors" => Ok(cors::show(&settings.cors)),
         "lifecycle" if settings.expiry.is_empty() => not_found("NoSuchLifecycleConfiguration"),
         "lifecycle" => Ok(lifecycle::show(&settings.expiry, wording)),
+        // A new bucket has ownership controls by default. They are missing only after a client has
+        // deleted them, which leaves the marker `DELETED` in place of the wording.
         "ownershipControls" if wording == DELETED && !settings.public_acls => {
             not_found("OwnershipControlsNotFoundError")
         }
         "ownershipControls" => Ok(acl::show_ownership(settings.public_acls, wording)),
         "policy" | "policyStatus" if !has_policy => not_found("NoSuchBucketPolicy"),
         "policy" => Ok(policy::show(bucket, settings, wording)),
+        // Every supported policy makes something public.
         "policyStatus" => Ok(document("PolicyStatus", |xml| xml.text("IsPublic", true))),
         "tagging" if settings.tags.is_empty() => not_found("NoSuchTagSet"),
         "tagging" => Ok(tagging::show(&settings.tags)),

@@ -33,6 +33,7 @@ pub(super) fn parse(bucket: &str, body: &[u8]) -> S3Result<BucketChange> {
     let policy: Value = serde_json::from_slice(body)
         .map_err(|error| s3_error!(MalformedPolicy, "the policy is not JSON: {error}"))?;
     // The JSON parser keeps only the last value of a duplicate field, which could drop a `Deny`.
+    // If that has happened, the parsed policy has fewer fields than the original text.
     if count_fields(body) != count_fields(policy.to_string().as_bytes()) {
         return Err(s3_error!(
             MalformedPolicy,
@@ -106,6 +107,7 @@ impl Grants {
     /// `StringLike` with a final `*`, because listing a prefix reveals all names below it.
     fn add_listing(&mut self, condition: &Value) -> S3Result {
         if is_empty(condition) {
+            // The empty prefix covers the whole bucket.
             self.list.push(String::new());
             return Ok(());
         }
@@ -140,6 +142,7 @@ fn prefix_of(pattern: &str) -> S3Result<String> {
     if prefix == pattern || has_inner_wildcard || has_variable {
         return Err(unsupported(&format!("the pattern {pattern:?}")));
     }
+    // Unescape `$` last, so that the resulting `$` cannot begin another escape sequence.
     Ok(ESCAPES.iter().rfold(prefix.to_owned(), |text, (plain, code)| text.replace(code, plain)))
 }
 
@@ -190,6 +193,7 @@ fn check_allows_everybody(statement: &Value) -> S3Result {
             "a statement needs a `Principal`, and the `Effect` `Allow`"
         ));
     }
+    // Everybody is written as `"*"` or as `{"AWS": "*"}`.
     if one_or_more(principal.get("AWS").unwrap_or(principal)) != ["*"] {
         return Err(unsupported("a principal other than `*`"));
     }

@@ -10,9 +10,9 @@ use crate::response::{Response, document};
 use crate::text::form_decode;
 use crate::xml::{Node, Xml};
 
-/// The maximum average size of a tag, in bytes: 128 for its key and 256 for its value. Only the
-/// total over all tags is checked against it. Ten such tags fit into the space for an object's
-/// headers, with room to spare.
+/// The byte allowance for one tag: 128 for its key and 256 for its value. Only the total is checked
+/// against it, so with a limit of ten tags, all tags together may have 3,840 bytes. That fits into
+/// the space for an object's headers, with room to spare.
 const TAG_BYTES: usize = 128 + 256;
 
 /// Reads a `Tagging` document with at most `limit` tags.

@@ -43,6 +43,7 @@ impl Policy {
     pub(crate) fn parse(json: &[u8]) -> S3Result<Self> {
         let json: Value = serde_json::from_slice(json)
             .map_err(|error| invalid(&format!("it is not JSON: {error}")))?;
+        // `parse_date` also accepts HTTP dates, which contain spaces. A policy must use ISO 8601.
         let expiration =
             json["expiration"].as_str().filter(|it| !it.contains(' ')).and_then(parse_date);
         let expiration = expiration

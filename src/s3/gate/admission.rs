@@ -40,9 +40,12 @@ const RENAME: Names = "x-amz-client-token x-amz-rename-source x-amz-rename-sourc
     x-amz-rename-source-if-none-match x-amz-rename-source-if-modified-since \
     x-amz-rename-source-if-unmodified-since";
 
-/// Headers that any write may have if their value asks only for the default behaviour. Each entry
-/// has the header names and those values, which are compared case-insensitively. An empty value is
-/// always allowed. A grant to `jangada` changes nothing, because that is the owner of everything.
+/// Headers that any write may have, as long as they ask for what jangada does anyway. For example,
+/// `x-amz-storage-class: STANDARD` is harmless, because there is no other storage class. So is a
+/// grant to `jangada`, which owns everything.
+///
+/// Each entry pairs header names with their harmless values, which are compared case-insensitively.
+/// An empty value is always allowed, so an entry without values allows only that.
 const DEFAULTS: [(Names, &[&str]); 10] = [
     ("x-amz-acl", &["private", "bucket-owner-full-control", "bucket-owner-read"]),
     ("x-amz-grant-*", &["id=jangada", "id=\"jangada\""]),
@@ -235,6 +238,7 @@ fn unknown(head: &Head) -> S3Error {
             )
         }
         (Some(subresource), None) => unsupported(head, subresource),
+        // A `POST` with an unknown parameter is taken for an operation that jangada does not know.
         _ if head.method == Method::POST
             && !head.query.keys().all(|it| is_common_parameter(it)) =>
         {

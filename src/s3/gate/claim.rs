@@ -232,9 +232,12 @@ pub(crate) fn split_credential<'a>(credential: &'a str, time: &str) -> Option<(&
 /// the signer lists. Without this check, anyone with a presigned upload URL could add
 /// `x-amz-copy-source`, and read any object of the signer.
 fn check_coverage(head: &Head, signed: &str) -> S3Result {
-    // `x-amz-content-sha256` and `x-amz-date` need not be listed. Either their values enter the
-    // signature in another way, or they can only cause the request to be refused. A header that was
-    // sent as a URL parameter is signed as part of the query.
+    // `host` and all `x-amz-*` headers must be listed, with two exceptions:
+    //
+    // - `x-amz-content-sha256` and `x-amz-date`. With an `Authorization` header, their values are
+    //   signed anyway, as the hash of the body and the time. With a presigned URL, adding them can
+    //   only cause the request to be refused.
+    // - A header that was sent as a URL parameter, because it is signed as part of the query.
     let must_be_signed = head.headers.keys().map(http02::HeaderName::as_str).filter(|name| {
         name.starts_with("x-amz-")
             && !["x-amz-content-sha256", "x-amz-date"].contains(name)

@@ -26,7 +26,8 @@ pub(crate) use setting::{Element, Setting, Unset, is_subresource};
 use crate::codes::{S3Error, S3Result, s3_error};
 use crate::text::{form_decode, number, url_decode, url_encode};
 
-/// The longest path and query together, in bytes. Three names of 1,024 bytes fit, fully escaped.
+/// The longest path and query together, in bytes. That leaves room for three object keys of 1,024
+/// bytes, even if every byte is escaped as `%XX`.
 const MAX_TARGET: usize = 16 << 10;
 /// The longest key, in bytes.
 const MAX_KEY: usize = 1024;
@@ -79,6 +80,7 @@ impl Head {
             bucket,
             key,
             has_bucket_in_host: bucket_in_host.is_some(),
+            // The server passes the client's `IpAddr` and the scheme in the request's extensions.
             client: extensions.get().copied(),
             is_over_tls: extensions.get() == Some(&UriScheme::HTTPS),
             from_parameters: Vec::new(),
@@ -197,9 +199,10 @@ impl Domains {
             return None;
         }
 
-        // Several domains may match, such as `example.org` and `s3.example.org`. The longest one
-        // wins, which leaves the shortest subdomain. An empty subdomain means that the host names
-        // no bucket.
+        // Several domains may match. The longest one wins, which leaves the shortest subdomain.
+        // With the domains `example.org` and `s3.example.org`, the host `photos.s3.example.org`
+        // names the bucket `photos`. The host `s3.example.org` leaves an empty subdomain, and so
+        // names no bucket.
         let subdomains = self.0.iter().filter_map(|domain| {
             let domain_start = name.len().checked_sub(domain.len())?;
             let (front, suffix) = name.split_at_checked(domain_start)?;

@@ -56,6 +56,7 @@ impl Operation {
     fn on_bucket(head: &Head, request: (&str, &str)) -> Self {
         let is_setting = || Setting::of(head).is_some();
         match request {
+            // An invalid `list-type` also selects `ListObjectsV2`, which refuses all values but 2.
             ("GET", "")
                 if head.parameter("list-type").is_some_and(|it| !["", "1"].contains(&it)) =>
             {

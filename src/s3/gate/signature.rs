@@ -135,6 +135,8 @@ fn signing_key(scope: &str, secret: &str) -> hmac::Key {
 /// Verifies a Version 4 signature, which covers the hash of a normalized *canonical request*. Tries
 /// each form of it that the client may have signed. Returns the chain if one matches.
 fn verify_v4(head: &Head, v4: &V4<'_>, signature: &str, key: hmac::Key) -> Option<Chain> {
+    // The request's own signature is the first of the chain, so the zeros in `previous` are never
+    // signed. `advance` replaces them.
     let mut chain = Chain { key, context: [&v4.time, "\n", v4.scope].concat(), previous: [0; 32] };
     let query = canonical_query(head)?;
     let headers = canonical_headers(head, v4.headers);
@@ -215,6 +217,7 @@ fn canonical_headers(head: &Head, signed: &str) -> Vec<u8> {
 impl Chain {
     /// Verifies the signature of the next chunk, whose data has this SHA-256.
     pub(crate) fn verify_chunk(&mut self, hash: &[u8], signature: &str) -> S3Result {
+        // Amazon's format for a chunk always has `EMPTY_HASH` between the other two lines.
         let hashes = format!("{}\n{EMPTY_HASH}\n{}", hex(&self.previous), hex(hash));
         if !self.advance("AWS4-HMAC-SHA256-PAYLOAD", &hashes, signature) {
             return Err(s3_error!(SignatureDoesNotMatch, "a chunk is not signed correctly"));
@@ -233,8 +236,8 @@ impl Chain {
         Ok(())
     }
 
-    /// Returns whether the signature is valid. If so, it becomes the previous signature of the
-    /// chain.
+    /// Returns whether `signature` is valid for the string to sign that consists of `kind`, the
+    /// time, the scope and `hashes`. If so, it becomes the previous signature of the chain.
     fn advance(&mut self, kind: &str, hashes: &str, signature: &str) -> bool {
         let text = [kind, &self.context, hashes].join("\n");
         let Some(signature) = unhex::<32>(signature) else { return false };
@@ -272,7 +275,8 @@ fn verify_v2(head: &Head, date: &str, signature: &str, secret: &str) -> bool {
     // boto3 sends `/bucket` but signs `/bucket/`, which means the same.
     let may_add_slash = head.key.is_empty() && !up_to_path.ends_with('/');
     let path_suffixes: &[&str] = if may_add_slash { &["", "/"] } else { &[""] };
-    // Signers disagree on the subresources that were added after version 2 was described.
+    // Version 2 signs only *subresources*, which are parameters such as `?acl`. Some signers cover
+    // just the original list of them, and others also those that S3 has added since. Try both.
     let queries = [subresources_v2(head, |_| false), subresources_v2(head, is_subresource)];
     for &path_suffix in path_suffixes {
         for query in &queries {

@@ -1,6 +1,11 @@
 //! The S3 operations that list, create and delete buckets. A bucket is a top-level folder of the
 //! file store. An empty file with the folder's name, its *record*, keeps it in existence while it
 //! has no objects.
+//!
+//! The operations reach the store through three clients of `Call`: `reader`, `writer` and
+//! `administrator`. Each makes the store check that the request's access key has the matching
+//! permission. `once` adds the request's idempotency key to a client, so that a retry gets the
+//! answer of the first attempt.
 
 use http02::StatusCode;
 use jangada_files::internal::{MAX_BUCKET_TAGS, is_bucket_name};
@@ -40,7 +45,8 @@ impl Call<'_> {
         };
         let folders = reader.buckets().await.or_s3()?;
 
-        // Select one page. The continuation token is the last name of the previous page.
+        // Select one page. The continuation token is the last name of the previous page. Without a
+        // token, `after` is `None`, which sorts before every name.
         let prefix = head.parameter("prefix");
         let after = head.parameter("continuation-token");
         let is_listed = |name: &str| {
@@ -91,6 +97,7 @@ impl Call<'_> {
             acl::set_ownership(&mut change, ownership)?;
         }
         change.tags = Some(tags).filter(|tags| !tags.is_empty());
+        // `public_acls` enables ACLs. Both a public ACL and the ownership header can turn it on.
         let requests_settings = change.public_acls == Some(true) || change.tags.is_some();
         if requests_settings {
             self.require_settings().await?;
@@ -105,6 +112,7 @@ impl Call<'_> {
             && matches!(created, Ok(true))
             && self.reader(Access::Admin).bucket_details(bucket).await.or_s3()?.files == 0
         {
+            // `b"acl"` gives this command another idempotency key than the creation above.
             self.configure(change, b"acl").await?;
         }
 
@@ -123,7 +131,8 @@ impl Call<'_> {
             })?;
         }
 
-        // The bucket may have existed before, with a different ACL.
+        // The bucket may have existed before, with a different ACL. Below the feature level for
+        // bucket settings (`has_settings`), there are no ACLs to compare.
         if let Some(is_public) = acl::requested(self.head)
             && self.has_settings().await?
         {
@@ -172,6 +181,7 @@ impl Call<'_> {
         }
 
         match self.writer()?.create_bucket(bucket).await.or_s3() {
+            // The record may still be missing, so delete nothing, and let the client retry.
             Err(error) if error.status == StatusCode::SERVICE_UNAVAILABLE => Err(error),
             // The store is too full for the record, but must still allow deletions. So delete
             // first, which frees space, and then try to create the record again. The bucket may be

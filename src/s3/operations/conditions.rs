@@ -69,6 +69,7 @@ impl Conditions {
         });
         let changed = self.changed.map(|version| match version {
             Version::Any => Test::Absent,
+            // `If-None-Match` ignores the marker `W/` of a weak tag, so `strong` removes it.
             Version::Etags(etags) => {
                 Test::EtagNotIn(etags.iter().map(|etag| strong(etag).to_owned()).collect())
             }

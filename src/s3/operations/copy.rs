@@ -5,6 +5,10 @@
 //! preconditions. For that, it may have to read and hash the original. It then passes the result to
 //! `Call::change`, which sends the command idempotently: a retry gets the answer of the first
 //! attempt.
+//!
+//! A command can refer to a file by its name or by its UUID. The `/` that this module puts before a
+//! name makes the store read it as a name. Code under `is_on(Bug::..)` is a deliberate bug, which
+//! tests enable to show that they detect it.
 
 use std::ops::Range;
 
@@ -73,6 +77,8 @@ impl Call<'_> {
             return Err(unexpected());
         };
 
+        // Find the checksum to report. The one that this attempt has computed is right only if the
+        // copy has the same content, which its ETag shows.
         let checksum = match digests {
             Some((md5, checksum)) if md5 == written.etag => Some(checksum),
             // The answer is from an earlier attempt, which copied another version of the original.
@@ -122,6 +128,7 @@ impl Call<'_> {
             return Err(s3_error!(InvalidRequest, "a copy onto itself must replace the metadata"));
         }
 
+        // Conditional headers without a prefix, such as `If-Match`, apply to the target.
         let tests = Conditions::of(self.head, "")?.tests();
 
         // A requested checksum is stored with the copy, together with the MD5 as its ETag.
@@ -131,6 +138,7 @@ impl Call<'_> {
             let file = hashed_original.insert(self.details_of(original).await?);
             let (md5, checksum) = self.digests_of(file, 0..file.info.size, algorithm).await?;
             let attributes = attributes.get_or_insert_with(|| file.attributes.clone());
+            // With `None`, the copy gets the leader's current time instead of the original's.
             attributes.modified = None;
             attributes.etag = Some(md5.clone());
             attributes.checksum = checksum.as_ref().map(Checksum::to_stored);
@@ -217,6 +225,7 @@ impl Call<'_> {
         let name = self.name()?;
         let prepared = async {
             let from = self.rename_source()?;
+            // A rename keeps the object's ACL, so refuse a request that asks for another.
             self.require_present_acl(&from).await?;
             let writer =
                 Conditions::of(self.head, "x-amz-rename-source-")?.on(self.writer()?, &from);
@@ -242,13 +251,16 @@ impl Call<'_> {
         file_name(bucket, key.unwrap_or(&source))
     }
 
-    /// Adds the preconditions of a copy to `command`: the original's bucket exists, the access key
-    /// may read it, the `x-amz-copy-source-if-*` headers hold, and the `conditions` on the target
-    /// hold.
+    /// Adds the preconditions of a copy to `command`:
     ///
-    /// `hashed` is the version of the original whose digests the command stores, if any. The
-    /// command then also requires that the original is still at that revision, which even a rename
-    /// changes. If it is not, the client gets a retryable error rather than 412.
+    /// - The original's bucket exists, and the access key may read it.
+    /// - The `x-amz-copy-source-if-*` headers hold for the original.
+    /// - The `conditions` hold for the target.
+    ///
+    /// If the caller has hashed the original, it passes the details of that file as `hashed`. The
+    /// digests would be wrong for any other content, so the command then also requires that the
+    /// file's *revision* is unchanged. The revision counts every change, even a rename. The client
+    /// did not ask for this precondition, so its failure is a retryable error rather than 412.
     fn guard_copy(
         &self,
         original: &Original,

@@ -151,7 +151,8 @@ pub(super) fn parse(body: &[u8]) -> S3Result<(Vec<ObjectToDelete>, bool)> {
     parsed.map(|()| (objects, is_quiet.unwrap_or(false)))
 }
 
-/// Returns the preconditions that an object was last modified in exactly this second.
+/// Returns the preconditions that an object was last modified in exactly this second: after the
+/// previous second, and not after this one. Returns `None` if `date` is not a valid date.
 fn modified_at(date: &str) -> Option<[Test; 2]> {
     let second = parse_date(date)?;
     let before = timestamp(second.saturating_sub(1));

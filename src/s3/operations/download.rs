@@ -62,6 +62,9 @@ impl Call<'_> {
         loaded: Bytes,
     ) -> S3Result<Paged> {
         let _memory = self.reserve(Direction::Response, Download::MEMORY).await?;
+        // Pages come from this server, and from the cluster only if this server is behind. An S3
+        // client cannot resume reading a deleted object, so `without_resumption` lets the store
+        // free such a content as soon as the download is dropped.
         let source = ContentSource { local: self.host.local(), cluster: self.host.reader(), uuid };
         Ok(Paged { pages: Download::new(source, range, loaded).without_resumption(), _memory })
     }

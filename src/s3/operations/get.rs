@@ -4,6 +4,10 @@
 //! `GetObject` begins with one query for an *excerpt*: the object's metadata together with the
 //! first of the requested bytes. If the excerpt does not hold all of the requested bytes, the rest
 //! is streamed.
+//!
+//! The store keeps the content for the read of that rest, even if the object is deleted meanwhile.
+//! A *bookmark* is a guard for this hold. Dropping it tells the store that the rest will not be
+//! read, so that the store can release the content.
 
 use std::ops::Range;
 
@@ -43,20 +47,21 @@ impl Call<'_> {
         // If the object does not match `If-Range`, the range is ignored and the object is read
         // again.
         if matches!(wanted, Wanted::Range(_)) && !if_range_holds(head, &excerpt.file) {
-            // Dropping a bookmark tells the store that the rest of the range will not be read.
+            // The rest of the first excerpt's range will not be read.
             drop(self.bookmark(&excerpt));
             wanted = Wanted::Whole;
             excerpt = self.excerpt(wanted).await?;
         }
 
-        // The store keeps the content for a read of the remaining bytes. If this function returns
-        // without starting that read, the `bookmark` guard releases the content.
+        // Release the content if this function returns without starting to read the rest.
         let bookmark = self.bookmark(&excerpt);
         let Excerpt { file, span, bytes, .. } = excerpt;
 
         // Evaluate the conditional headers, such as `If-None-Match`.
         let etag = file.etag();
         let modified = seconds(file.attributes.modified);
+        // `wants` is false if the client already has this version, and fails with 412 if a
+        // precondition does not hold.
         if !Conditions::of(head, "")?.wants(&etag, modified)? {
             return Ok(not_modified(head, &file));
         }
@@ -71,9 +76,11 @@ impl Call<'_> {
         attributes::set_headers(&mut response, &file.attributes);
         set_overrides(&mut response, head)?;
         let tags = file.attributes.tags();
+        // Tags are never public, so an anonymous client does not learn their number either.
         if !tags.is_empty() && !self.is_anonymous() {
             response.set("x-amz-tagging-count", &tags.len().to_string());
         }
+        // A file may represent one of jangada's locks. Expiry rules never delete such a file.
         if file.lock.is_none() {
             self.set_expiration(&mut response, &file.info, file.attributes.modified, &tags).await;
         }
@@ -91,6 +98,7 @@ impl Call<'_> {
         } else {
             self.host.local().check_not_corrupted(file.info.uuid, range.clone()).await.or_s3()?;
             let rest = self.download(file.info.uuid, range, bytes).await?;
+            // From here on, the download releases the content, so disarm the bookmark.
             bookmark.hand_over();
             Body::Stream(length, Box::pin(rest))
         };
@@ -227,7 +235,8 @@ pub(super) fn checksum_of(file: &FileDetails) -> Option<Checksum> {
 }
 
 /// Returns the range of bytes to send, and sets the status and the headers that describe it. `span`
-/// is the span of the excerpt.
+/// is the range that the store has selected: the whole object, or the bytes of the requested part.
+/// It is not used if the request has a `Range` header.
 ///
 /// A request for a range or a part gets the status 206, unless it selects no bytes.
 fn select_range(

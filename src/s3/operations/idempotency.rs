@@ -1,24 +1,48 @@
 //! Makes writes idempotent: every retry gets the response of the first attempt, if the client
 //! identifies the write with a client token or an SDK invocation ID.
 //!
-//! In this module, an *attempt* is one HTTP request of a write. The *head* of a request is its URL
-//! and headers, and its *content* is the uploaded data. A *key* is an idempotency key, which is
-//! derived from the client's ID for the write. The file store records the answer to the first
+//! An *attempt* is one HTTP request of a write. Its *head* is its URL and headers, and its
+//! *content* is the uploaded data. All attempts of a write derive the same idempotency key, or
+//! *key*, from the client's ID for the write. The file store records the answer to the first
 //! command with a given key, and returns that answer for every later command with the key.
 //!
-//! Three cases need more than attaching a key to the command:
+//! For a simple write, it is enough to attach the key to the command, which `once` does. The rest
+//! of this module handles three harder cases.
 //!
-//! 1. An operation may refuse a request before it sends any command, because of the state that it
-//!    has read. For a retry, that refusal can be wrong: the source of a copy may have been deleted
-//!    after the first attempt succeeded. So such a refusal goes through `change` or `receive`, and
-//!    is returned only if no other answer is recorded under the key. To *decline* is to record a
-//!    refusal under a key, and to *recall* is to read what is recorded.
-//! 2. The key of an upload covers the MD5 of the content, so it is unknown until the whole content
-//!    has been read. A large upload therefore has a second key, for its head alone: see `receive`.
-//! 3. An attempt that loses a race with another write fails with an error that asks the client to
-//!    retry. But the store has recorded the refusal, and would repeat it for every retry. So a key
-//!    has a serial number, which starts at 0, and the retry skips to the next number. All attempts
-//!    try the numbers in the same order, so at most one attempt is applied.
+//! # Refusals before the command is sent
+//!
+//! An operation may refuse a request because of the state that it has read. For a retry, that
+//! refusal can be wrong. For example, a copy succeeds, its response is lost, and its source is
+//! deleted. The retry finds no source, but must still report success.
+//!
+//! So the operation passes its refusal to `change` or `receive`, which prefer an answer that is
+//! already recorded under the key. They use two requests to the store:
+//!
+//! - To *recall* is to read the recorded answer.
+//! - To *decline* is to record a refusal as the answer, unless the key already has one. No delayed
+//!   attempt can succeed after that.
+//!
+//! # Large uploads
+//!
+//! The key of an upload covers the MD5 of the content, so it is unknown until the whole content has
+//! been read. But a large upload should be refused before the client sends it. Such an upload
+//! therefore has a second key, the *head key*, which does not depend on the content.
+//!
+//! Under the head key, the first attempt records whether it was refused or *admitted*, that is,
+//! allowed to upload. An attempt that fails its checks looks at that record. If no attempt was
+//! admitted, none can have succeeded, and the request is refused without reading its content.
+//! Otherwise the content is read, only to compute the full key and find the earlier answer.
+//!
+//! # Lost races
+//!
+//! Some commands are prepared from a read, and are refused if another write gets in between. This
+//! applies to a copy that has hashed its source. It also applies to an append at offset 0, which
+//! creates the object only if the read found none. The client is then asked to retry, but the store
+//! would repeat the recorded refusal for every retry.
+//!
+//! So a key includes a serial number. Each attempt starts at 0, and skips the numbers under which a
+//! lost race is recorded. All attempts try the numbers in the same order, so at most one attempt is
+//! applied. The store remembers only `KEY_WINDOW` numbers, which limits the skipping.
 
 use http02::StatusCode;
 use jangada_engine::internal::prelude::*;
@@ -47,8 +71,9 @@ pub(super) struct Change {
     /// The client through which to send the command.
     pub(super) writer: Client,
     pub(super) command: Command,
-    /// The UUID and the revision of the file that the command was prepared from, if the command
-    /// requires that they are unchanged.
+    /// Set if the command was prepared from a file, such as the source of a copy, and requires that
+    /// the file has not changed since. Holds the file's UUID and its revision, which counts its
+    /// changes.
     pub(super) pinned: Option<(String, u64)>,
 }
 
@@ -118,11 +143,8 @@ impl Call<'_> {
     /// result of the caller's checks; if it is an error, nothing is uploaded. `part` is the part
     /// number as text for `UploadPart`, and empty for `PutObject`.
     ///
-    /// A request may be refused only if no earlier attempt has succeeded. Finding that out takes
-    /// the idempotency key, which covers the MD5 of the whole content. But a large upload should be
-    /// refused before the client sends it. So a second key, which depends only on the request's
-    /// head, records whether the first attempt was *admitted*, that is, allowed to upload. If it
-    /// was not, no attempt has succeeded, and the request is refused without reading its content.
+    /// If a check or the upload fails, an earlier attempt's answer takes precedence over the error.
+    /// "Large uploads" in the module documentation explains how the head key helps to find it.
     pub(super) async fn receive(
         &self,
         payload: &mut Payload,
@@ -130,7 +152,8 @@ impl Call<'_> {
         checked: S3Result,
         upload: impl AsyncFnOnce(&Client, &mut Payload) -> Result<Staged, ClientError>,
     ) -> S3Result<Received> {
-        // A content that may exceed one chunk must pass further checks before it is uploaded.
+        // A content is large if it may exceed one chunk. Before such a content is uploaded,
+        // `admit_upload` checks the permission, the size limit, the quota and the free space.
         let length = payload.length();
         let is_large = length.is_none_or(|length| length > CHUNK_BYTES as u64);
         let head_key = if is_large { self.key_of_head(part, length) } else { None };
@@ -188,12 +211,14 @@ impl Call<'_> {
                     failure.error = full(&format!("{reason}; {disks}"));
                 }
 
-                // The first attempt has no earlier answer to look up, and a temporary error need
-                // not be recorded.
+                // Return the error directly if the key is not needed: the first attempt has no
+                // earlier answer to look up, and a temporary error need not be recorded.
                 if is_first && failure.refusal.is_none() {
                     return Err(failure.error);
                 }
 
+                // `refuse_content` reserves its own memory. The admission is settled by now, so it
+                // needs no head key.
                 drop(memory);
                 Box::pin(self.refuse_content(payload, part, None, failure)).await
             }
@@ -210,6 +235,8 @@ impl Call<'_> {
         head_key: Option<IdempotencyKey>,
         failure: Failure,
     ) -> S3Result<Received> {
+        // Without an ID, no earlier answer can be found. And an error that leaves the outcome open,
+        // such as 503, is truthful even if an earlier attempt has succeeded.
         if self.id().is_none() || !failure.implies_not_applied() {
             return Err(failure.error);
         }
@@ -220,6 +247,7 @@ impl Call<'_> {
             let Some(recorded) = self.decline_or_recall(key, &failure).await? else {
                 return Err(failure.error);
             };
+            // This returns the recorded refusal, unless the record is an admission.
             admitted_attempt(recorded)?;
         }
 
@@ -303,10 +331,17 @@ impl Call<'_> {
         let (id, is_token) = self.id()?;
         let fingerprint = self.fingerprint(content);
 
-        // S3 refuses a client token that is reused for a different request. So all requests with
-        // the same token share a client ID, and the store refuses those with another fingerprint.
-        // S3 promises nothing about invocation IDs, so there the fingerprint is hashed into the
-        // client ID, and a different request gets a key of its own.
+        // The store looks an answer up by the key's `client` and `serial`, and refuses the command
+        // if the recorded `fingerprint` differs. So `client` decides what happens if an ID is
+        // reused for a different request:
+        //
+        // - S3 refuses a reused client token. So `client` leaves the fingerprint out, and the store
+        //   finds the first request's record and refuses the second request.
+        // - S3 promises nothing about invocation IDs. So `client` includes the fingerprint, and the
+        //   second request gets a key of its own.
+        //
+        // The bit `ONE_SHOT` marks a `client` that makes only this request. The store keeps such
+        // clients separately, so that they do not evict long-lived ones.
         let scope = if is_token { 0 } else { fingerprint };
         let client_id = hash([self.access_key.as_bytes(), id.as_bytes(), &scope.to_le_bytes()]);
         Some(IdempotencyKey {
@@ -316,8 +351,8 @@ impl Call<'_> {
         })
     }
 
-    /// Returns the key under which the admission of an upload is recorded. It depends only on what
-    /// is known before the content is read.
+    /// Returns the head key, under which the admission of an upload is recorded. It depends only on
+    /// what is known before the content is read. Returns `None` if the write has no ID.
     fn key_of_head(&self, part: &str, length: Option<u64>) -> Option<IdempotencyKey> {
         let (id, _) = self.id()?;
         let fingerprint = self.fingerprint(part.as_bytes());
@@ -416,9 +451,13 @@ fn admitted_attempt(recorded: Outcome) -> S3Result<String> {
 /// Advances `key` to its next serial number if the command was refused because a file no longer has
 /// the required revision. Returns whether to send the command again under the new number.
 ///
-/// `pinned` is the UUID and the revision that this attempt requires. If the refusal names another
-/// revision, it was recorded for an earlier attempt, so this attempt may still succeed. The refusal
-/// stands if it names this attempt's own revision, or if the serial numbers are used up.
+/// `pinned` is the UUID and the revision that this attempt requires. Suppose that the first attempt
+/// of a copy required revision 5 and was refused, and that the retry requires revision 6. Under
+/// serial number 0, the retry gets the recorded refusal, which names revision 5. That refusal is
+/// not its own, so it sends the command again under number 1.
+///
+/// The refusal stands if it names this attempt's own revision, or if the serial numbers are used
+/// up.
 fn advance_serial(
     key: &mut IdempotencyKey,
     outcome: &Outcome,

@@ -180,9 +180,9 @@ impl<'a> Page<'a> {
         })
     }
 
-    /// Returns the store's query for the page that begins after `key`. The file `BUCKET/`, which
-    /// represents the bucket itself, is never selected: its key is empty, and so sorts after no
-    /// key.
+    /// Returns the store's query for the page that begins after `key`, which is empty for the first
+    /// page. Even that page begins after the name `BUCKET/`. So the file of that name, which
+    /// represents the bucket itself, is never listed.
     fn after(&self, key: &str) -> Selection {
         let mut selection = Selection::new([self.bucket, "/", self.prefix].concat());
         selection.delimiter = self.delimiter.map(str::to_owned);

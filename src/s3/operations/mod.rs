@@ -172,8 +172,9 @@ impl Call<'_> {
             None => client.granted(self.access_key, bucket, access),
             // The store does not know a key from the server's settings, so check that key here.
             Some(key) if key.access(bucket) >= Some(access) => client.clone(),
-            // The key lacks the permission. Send the request as an anonymous administrator, which
-            // is never allowed, so that the store refuses it and records the refusal for retries.
+            // The key lacks the permission. The refusal must still come from the store, which
+            // records it for retries. So ask for something that the store never grants: admin
+            // access for the anonymous key.
             Some(_) => client.granted(AccessKey::ANONYMOUS, bucket, Access::Admin),
         }
     }
@@ -195,6 +196,7 @@ impl Call<'_> {
         if bytes == 0 {
             return Ok(None);
         }
+        // An anonymous request can only read. Its response must leave memory for signed requests.
         let direction = if self.is_anonymous() { Direction::PublicResponse } else { direction };
         let reservation =
             self.host.reserve(self.access_key, direction, bytes.min(MAX_RESERVATION)).await;
@@ -212,8 +214,9 @@ pub(crate) fn parse_documents(body: &[u8]) {
 /// refused, never rewritten.
 fn file_name(bucket: &str, key: &str) -> S3Result<String> {
     let name = [bucket, "/", key].concat();
+    // An *extended* name may end in `/`, and its bucket does not count towards its length.
     match FileName::extended(&name) {
-        // The empty key would name the record of the bucket.
+        // The empty key would name the file `BUCKET/`, which represents the bucket itself.
         _ if key.is_empty() => Err(s3_error!(InvalidArgument, "the object key is empty")),
         Ok(_) => Ok(name),
         Err(NameError::TooLong { .. }) => {

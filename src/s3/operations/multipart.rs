@@ -2,7 +2,9 @@
 //! abort it. The store keeps the parts; this module adds S3's rules for ETags, checksums and sizes.
 //!
 //! The writes go through `Call::change` or `Call::receive`, which make them idempotent: if a client
-//! retries a request, it gets the answer to its first attempt.
+//! retries a request, it gets the answer to its first attempt. The errors of the checks that read
+//! the store are passed to those methods too, instead of being returned at once. A check may fail
+//! only because the first attempt has succeeded, and the retry must then report that success.
 
 use http02::StatusCode;
 use jangada_engine::Client;
@@ -103,9 +105,10 @@ impl Call<'_> {
             payload.also_compute(algorithm);
         }
 
-        // Guess the part's offset in the object. If the parts have equal sizes, the guess is right
-        // for all but the last. A right guess saves the store from hashing the part again when the
-        // upload is completed.
+        // Guess the part's offset in the object, because a right guess saves the store from hashing
+        // the part again when the upload is completed. Assume that the earlier parts are as large
+        // as this one: if part 3 has 8 MiB, it begins at 16 MiB. With parts of equal size, that is
+        // wrong only for a shorter last part.
         let at = payload.length().unwrap_or(0).saturating_mul(u64::from(number - 1));
         let send = async |writer: &Client, payload: &mut Payload| {
             writer.upload_part(at, payload.length(), payload).await
@@ -113,7 +116,8 @@ impl Call<'_> {
         let received =
             self.receive(&mut payload, &number.to_string(), info.map(drop), send).await?;
 
-        // Commit the part, unless an earlier attempt already has an answer.
+        // Commit the part, unless an earlier attempt already has an answer. `Staged` means that the
+        // content has been uploaded, and waits for the command that makes it a part.
         let request_checksum = payload.checksum();
         let answer = match received {
             Received::Staged(writer, content, _memory) => {
@@ -150,7 +154,8 @@ impl Call<'_> {
             return Err(unexpected());
         };
 
-        // On a retry, the upload is gone, and the checksum is read from the completed object.
+        // `computed` is `None` if an earlier attempt has completed the upload, so that its parts
+        // are gone. The checksum is then read from the completed object.
         let checksum = match computed {
             Some(checksum) => checksum,
             None => self.checksum_as(&written).await,
@@ -263,6 +268,7 @@ impl Call<'_> {
     /// Looks up the upload, which requires write access. Fails if the request has an ACL that
     /// differs from the upload's.
     pub(super) async fn upload_info(&self) -> S3Result<MultipartInfo> {
+        // List zero parts, to get only the description of the upload.
         let info = self.reader(Access::Write).parts(&self.upload()?, 0, 0).await.or_s3()?.upload;
         acl::require_unchanged(self.head, info.attributes.has_public_acl())?;
         Ok(info)
@@ -367,7 +373,8 @@ pub(super) fn parse_completion(body: &[u8]) -> S3Result<Vec<ChosenPart>> {
 /// Returns the ETag of a multipart object: the MD5 of the parts' MD5s, `-`, and the number of
 /// parts.
 fn joined_etag(chosen: &[ChosenPart]) -> String {
-    // The ETag of a part from the native API is not an MD5, so it is hashed.
+    // A part that was uploaded through jangada's own API has an ETag that is not an MD5. Use the
+    // MD5 of that ETag instead.
     let md5_of = |part: &ChosenPart| unhex(&part.etag).unwrap_or_else(|| md5(part.etag.as_bytes()));
     let part_md5s: Vec<u8> = chosen.iter().flat_map(md5_of).collect();
     format!("{}-{}", hex(&md5(&part_md5s)), chosen.len())

@@ -55,8 +55,8 @@ impl Call<'_> {
         let tags = attributes.tags();
         let (mode, checked) = match self.mode(&name, &attributes).await {
             Ok(mode) => (mode, self.check_tags_and_acl(&tags, attributes.has_public_acl()).await),
-            // Only an append can fail here. Nothing is uploaded then, so the mode only serves to
-            // mark the request as an append.
+            // Only an append can fail here. Nothing is uploaded then, so `Create` is a placeholder.
+            // Any mode but `Replace` would do: it makes the response to a retry that of an append.
             Err(error) => (Mode::Create, Err(error)),
         };
         let upload = async |writer: &Client, payload: &mut Payload| match mode {
@@ -65,7 +65,8 @@ impl Call<'_> {
         };
         let received = self.receive(&mut payload, "", checked, upload).await?;
 
-        // Commit the content, unless an earlier attempt already has an answer.
+        // Commit the content, unless an earlier attempt already has an answer. `Staged` means that
+        // the content has been uploaded, and waits for the command that makes it visible.
         let checksum = payload.checksum();
         let answer = match received {
             Received::Staged(writer, content, _memory) => {
@@ -85,6 +86,8 @@ impl Call<'_> {
                 self.set_expiration(&mut response, &written.file, written.modified, &tags).await;
                 (written.etag, written.file.size, true)
             }
+            // After an append, the MD5 of the whole object is unknown. The store's ETag for such a
+            // file consists of its UUID and its revision, which counts its changes.
             Answer::Appended { uuid, revision, size, .. } => {
                 (format!("{}-{revision}", uuid.simple()), size, false)
             }
@@ -118,11 +121,14 @@ impl Call<'_> {
                 }
                 let is_public = found?.attributes.has_public_acl();
                 let changes_acl = acl::requested(self.head).is_some_and(|it| it != is_public);
+                // An append cannot change attributes. But offset 0 requires an empty object, so
+                // replacing the object gives the same content, with the new attributes.
                 Ok(if has_metadata || changes_acl { Mode::ReplaceEmpty } else { Mode::Append(0) })
             }
             Some(_) if has_metadata => {
                 Err(s3_error!(NotImplemented, "an append cannot change the metadata"))
             }
+            // An append keeps the object's ACL, so refuse a request that asks for another.
             Some(offset) => self.require_present_acl(name).await.map(|()| Mode::Append(offset)),
         }
     }
@@ -141,8 +147,10 @@ impl Call<'_> {
         }
 
         match error {
+            // The object was missing when the mode was chosen, and has been created since.
             ClientError::Refused(Refusal::NameExists { .. }) => true,
-            // If the request's own conditions need the object to exist, the refusal is genuine.
+            // The object has been deleted, so a retry would create it. But if the request has a
+            // condition that needs the object to exist, such as `If-Match`, the refusal stands.
             ClientError::Refused(Refusal::NoSuchFile { .. }) => {
                 let allows_absence = |test| matches!(test, Test::Absent | Test::EtagNotIn(_));
                 Conditions::of(self.head, "").is_ok_and(|it| it.tests().all(allows_absence))
