@@ -23,7 +23,7 @@ use crate::identity::Identity;
 
 /// The disk of one server in a sandbox, which outlives crashes of that server.
 pub enum ServerDisk {
-    /// Plain memory, with the identity of its owner.
+    /// Plain memory, with the cluster and the server that it belongs to.
     Memory(MemoryDisk, Identity),
     /// The segment log on a disk that can have faults.
     Simulated(Box<Simulated>),
@@ -56,7 +56,8 @@ pub enum ServerDiskError {
 }
 
 impl ServerDisk {
-    /// Creates the disk of a new server, formatted for an initial or a joining member.
+    /// Creates the disk of a new server, and formats it with the state `founding`. That is the
+    /// state of an initial member of the cluster, or of a server that joins it.
     pub fn new(
         kind: DiskKind,
         identity: Identity,
@@ -67,6 +68,7 @@ impl ServerDisk {
             DiskKind::Memory => Self::Memory(MemoryDisk::new(&founding), identity),
             DiskKind::Simulated => {
                 let disk = SimulatedDisk::new(rng);
+                // This is a placeholder, because `format` needs the complete `Simulated`.
                 let log = Err(StorageError::NotFormatted);
                 let mut simulated = Simulated { disk, identity, founding, log };
                 simulated.log = simulated.format();
@@ -169,6 +171,7 @@ impl ServerDisk {
                 if orderly && let Ok(log) = &simulated.log {
                     log.borrow_mut().flush(now);
                 }
+                // After a flush, `crash` finds no unsynced writes to lose.
                 simulated.disk.crash();
                 simulated.reopen();
             }
@@ -217,7 +220,8 @@ impl ServerDisk {
         }
     }
 
-    /// Returns whether a fault has left the disk without space, except perhaps for its reserve.
+    /// Returns whether a fault has left the disk without space, except perhaps for its *reserve*,
+    /// which the log has set aside so that it can free space on a full disk.
     pub fn is_full(&self) -> bool {
         matches!(self, Self::Simulated(simulated) if simulated.disk.is_full())
     }
@@ -303,6 +307,8 @@ impl Simulated {
 
     /// Recovers the log from the disk, as a starting server would.
     fn reopen(&mut self) {
+        // A known bug that can be switched on: the server formats a disk that has lost everything,
+        // instead of refusing to start.
         if is_on(Bug::FormatsALostDisk) && self.disk.files().is_ok_and(|files| files.is_empty()) {
             self.log = self.format();
             return;
@@ -318,6 +324,7 @@ impl Simulated {
         let mut disk = self.disk.new_empty();
         SegmentLog::format(&mut disk, &identity, &salvaged_state(&old), Options::default())?;
         let mut fresh = SegmentLog::open(disk.clone(), identity, Options::default())?;
+        // `Tolerance::Chunks` accepts the loss of chunks of the snapshot, but of nothing else.
         let salvage =
             copy_to_new_cluster(&old, &mut fresh, &self.identity, new_cluster, Tolerance::Chunks)?;
 

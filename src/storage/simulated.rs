@@ -105,6 +105,7 @@ impl SimulatedDisk {
     /// Returns whether there is no space, except perhaps for the reserve.
     pub(super) fn is_full(&self) -> bool {
         let medium = self.0.borrow();
+        // Only `run_low` sets a capacity below `u64::MAX`, which stands for unlimited space.
         medium.faults.full || medium.capacity.is_some_and(|capacity| capacity < u64::MAX)
     }
 
@@ -346,6 +347,7 @@ impl Medium {
     /// becomes durable before the next change begins, so the result is `false` if the crash came
     /// during the creation of a file.
     fn tear(&mut self, change: Change) -> bool {
+        // A random number from 0 to 3 picks what happens to the change.
         match (self.below(4), change) {
             // The change is lost.
             (0, change) => return !matches!(change, Change::Create { .. }),

@@ -79,8 +79,9 @@ impl Snapshots {
         index <= self.latest().meta.last_included.index
     }
 
-    /// Returns the snapshot that the storage should write. That is `snapshot` unchanged, unless the
-    /// museum's bug is switched on, which gives it the configuration of the previous snapshot.
+    /// Returns the snapshot that the storage should write, which is normally `snapshot` unchanged.
+    /// This function exists so that `jangada_museum` can switch on a known bug, which gives the
+    /// snapshot the configuration of the previous one.
     pub(super) fn prepare(&self, mut snapshot: Snapshot) -> Snapshot {
         if is_on(Bug::CompactionDropsConfiguration) {
             let SnapshotMeta { last_included, .. } = snapshot.meta;

@@ -84,8 +84,12 @@ pub async fn delete_listed(
     }
 }
 
-/// Splits a listing into the largest batches that [`Client::delete_unchanged`] accepts: up to
-/// `MAX_DELETIONS` files if none has an ETag attribute, and up to `MAX_BATCH` otherwise.
+/// Splits a listing into the largest batches that [`Client::delete_unchanged`] accepts.
+///
+/// The server normally detects a changed file by its S3 ETag, and accepts `MAX_DELETIONS` files in
+/// a request. But an ETag that is stored as an attribute can stay the same when the file is
+/// uploaded again. If a batch has such a file, the server must compare versions instead, and
+/// accepts only `MAX_BATCH` files, which is fewer.
 fn batches<'a>(mut files: &'a [&'a FileDetails]) -> impl Iterator<Item = &'a [&'a FileDetails]> {
     std::iter::from_fn(move || {
         let without_etag =

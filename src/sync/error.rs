@@ -11,8 +11,8 @@ pub fn local_error(path: &Path, error: io::Error) -> Error {
 }
 
 /// Returns whether all other files would fail with the same error. That is so if no server
-/// responds, the client is not authorized, the cluster is full, the address is wrong, the lock is
-/// lost, or the cluster is too old.
+/// responds, the client is not authorized, the cluster is full, the address is wrong, the client
+/// has lost the lock that its writes depend on, or the cluster is too old.
 pub fn affects_all_files(error: &Error) -> bool {
     match error {
         // A code that begins with `http_` means that the response is not from a jangada server, but

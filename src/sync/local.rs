@@ -5,10 +5,15 @@
 //! checks that the entry is unchanged since it was listed. A download repeats both checks before it
 //! is renamed into place.
 //!
-//! A directory's permissions are restricted before anything is written into it, and it keeps its
-//! sticky bit. Without `-p`, an existing directory keeps its mode, and a new file or directory gets
-//! its stored mode minus the umask. A link is stored as in s3fs: as a file whose content is the
-//! target, with the metadata `mode=41471`.
+//! A download must not expose private files, even briefly. So before anything is written into a
+//! directory, the directory is *restricted*: it loses the permissions for group and others that its
+//! source lacks. It keeps its sticky bit. Without `-p`, which preserves times and modes, an
+//! existing directory keeps its mode, and a new file or directory gets its stored mode minus the
+//! umask.
+//!
+//! The file store has no symbolic links, so a link is stored as s3fs stores it: as a file whose
+//! content is the target, with the metadata `mode=41471`. That is 0o120777, the `st_mode` of a
+//! link.
 //!
 //! Paths are relative to the *top*, the root directory of the transfer. A parameter named `listed`
 //! is the entry that the listing showed at a path, and `None` means that the path was unused.
@@ -100,8 +105,8 @@ impl<'a> LocalFolder<'a> {
         if is_unchanged {
             Ok((full_path, Some(found)))
         } else if listed.is_none() && !self.files.is_listed(&full_path) {
-            // The file system has found a file with another spelling of this name, such as `A.TXT`
-            // for `a.txt`.
+            // The path exists, but its directory has no child of exactly this name. So the file
+            // system has found a file with another spelling, such as `A.TXT` for `a.txt`.
             Err(collision())
         } else {
             Err(changed_meanwhile())
@@ -111,6 +116,7 @@ impl<'a> LocalFolder<'a> {
     /// Returns the full local path and the metadata of a folder, or `None` as the metadata if the
     /// path does not exist. Fails if the path holds anything other than a folder.
     fn check_folder(&self, path: &str) -> Result<(PathBuf, Option<Metadata>), Error> {
+        // `Entry::IMPLIED` is a folder without any attributes, so every directory matches it.
         self.check(path, Some(&Entry::IMPLIED))
     }
 
@@ -153,7 +159,9 @@ impl<'a> LocalFolder<'a> {
             created => return created.map_err(failed),
         }
 
-        // The name is taken. That is fine if somebody else has made the same folder meanwhile.
+        // The name is taken. That is fine if somebody else has made the same folder meanwhile. It
+        // is not if the name is taken by another spelling of it, or by something other than a
+        // folder.
         let found = self.find(path).map_err(failed)?;
         if !path.is_empty() && !self.files.is_listed(&full_path) {
             return Err(collision());
@@ -175,7 +183,8 @@ impl<'a> LocalFolder<'a> {
     /// `mode` forbids that. A file system that has no modes causes no error.
     pub(crate) fn restrict(&self, path: &str, mode: u32) -> Result<(), Error> {
         let (full_path, Some(found)) = self.check_folder(path)? else { return Ok(()) };
-        // 0o077 is all permissions of group and others, and 0o005 lets others read and search.
+        // `excess` is the permissions of group and others (0o077) that the folder has and `mode`
+        // lacks. Of those, 0o005 lets others read and search, which would expose the files.
         let excess = found.mode & !mode & 0o077;
         let is_exposed = excess & 0o005 != 0 && found.user != self.files.user();
         if excess == 0 {
@@ -257,6 +266,7 @@ impl<'a> LocalFolder<'a> {
         let replace = found.is_some();
         file.rename(replace).map_err(|error| self.creation_error(path, error))?;
 
+        // Tell the caller whether the file really has the wanted time and mode.
         if !has_time {
             return Ok(false);
         }

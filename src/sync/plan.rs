@@ -16,7 +16,8 @@ pub enum Compare {
     /// Files are not compared, so every file is copied.
     #[default]
     Nothing,
-    /// A file is not copied if it has the size and time of its source, or else the same hash.
+    /// A file is not copied if it has the size and time of its source. If only the time differs,
+    /// the hashes decide.
     Times,
     /// A file is not copied if it has the size and hash of its source.
     Hashes,
@@ -49,7 +50,8 @@ impl Compare {
     /// path. Returns `None` if the two count as equal.
     pub(crate) fn difference(self, source: &Entry, dest: Option<&Entry>) -> Option<Difference> {
         let Some(dest) = dest else { return Some(Difference::Content) };
-        // An implied folder exists only as a prefix of stored names, so it has nothing to compare.
+        // An *implied* folder exists only as a prefix of stored names. It has no time or mode of
+        // its own, so it counts as missing, and the source's folder is copied.
         if dest.is_implied() || self == Self::Nothing {
             return Some(Difference::Content);
         }
@@ -71,10 +73,13 @@ impl Compare {
 /// Returns the *surplus*: the entries that only the destination has, and that `--delete` may
 /// remove.
 ///
-/// A path that is left out of the source's listing, for example because it is unreadable, still
-/// exists in the source, so it is not surplus. Excluded paths need no such protection, because the
-/// destination's listing has applied the exclusions itself. A folder of the destination that
-/// contains a left-out path is not surplus either.
+/// Two kinds of entry are kept although the source's listing has no entry for them:
+///
+/// - An entry at or below a path that the source has left out, for example because it is
+///   unreadable. That path still exists in the source. This rule ignores the paths that the source
+///   has excluded, because the destination's listing applies the same exclude rules itself.
+/// - A folder with a path below it that the destination has left out (`spares_below`). That path
+///   must stay, so its folder must too.
 pub(crate) fn surplus(source: &Side, dest: &Side) -> BTreeSet<String> {
     let is_skipped = |path| source.reason(path).is_some_and(|reason| *reason != Reason::Excluded);
     let paths = dest.entries.keys().filter(|path| {
@@ -107,8 +112,9 @@ pub(crate) fn obstacle<'a>(path: &'a str, source: &Side, dest: &'a Side) -> Opti
             return Some(Obstacle::OtherKind(other));
         }
 
-        // `reason` ignores a trailing `/`, so it may be about a left-out file `a` while the folder
-        // `a/` is listed normally, or the reverse. A listed path is no obstacle.
+        // `reason` returns why a path is left out, but does not tell the file `a` from the folder
+        // `a/`. One of the two may be left out while the other has a normal entry. So there is no
+        // obstacle if `prefix` itself has an entry.
         let reason = dest.reason(prefix)?;
         if dest.entries.contains_key(prefix) {
             None

@@ -42,7 +42,8 @@ pub trait Reporter {
     /// Records a warning.
     fn warn(&self, warning: String);
 
-    /// Records what the bucket's rules will do to the files of an upload.
+    /// Records what the rules of the destination's bucket will do to the files of an upload, such
+    /// as making them expire.
     fn foresee(&self, _effects: &RuleEffects) {}
 
     /// Returns whether a failure has been recorded.

@@ -26,8 +26,9 @@ use crate::side::{Side, is_folder, split};
 /// `find` looks a path up in the local file system. Returns the source paths that differ in letter
 /// case, each with its name in the destination.
 ///
-/// An entry is not moved if the source also has the entry's own spelling. The source's other
-/// spelling then collides with the entry, and fails when it is created.
+/// An entry is not moved if the source also has the entry's own spelling. For example, if the
+/// source has both `img.jpg` and `IMG.JPG`, the entry `IMG.JPG` stays. The download of `img.jpg`
+/// then collides with that file, and fails.
 pub(crate) fn match_spellings(
     source: &Side,
     dest: &mut Side,
@@ -55,7 +56,8 @@ pub(crate) fn match_spellings(
         }
         let Some(found) = find(wanted) else { continue };
 
-        // Find the listed entry that is the same file under another spelling.
+        // Find the listed entry that is the same file under another spelling. It must have the same
+        // folded path, and the same metadata as the file that was found (`is_still`).
         let only_in_dest = only_in_dest.get_or_insert_with(|| {
             let mut names = BTreeMap::<_, BTreeSet<_>>::new();
             for path in dest.entries.keys().filter(|path| !source.entries.contains_key(*path)) {
@@ -77,8 +79,8 @@ pub(crate) fn match_spellings(
         let new_path = format!("{wanted}{slash}");
         move_entries(dest, &format!("{folder}{listed}{slash}"), &new_path);
 
-        // A difference that the file system itself introduces cannot be fixed by a rename, so only
-        // a difference in case is returned.
+        // The caller may rename the paths that are returned. That can fix a difference in case, but
+        // not one that the file system itself introduces, such as a dropped trailing dot.
         if normalized(listed) != normalized(name) {
             respelled.insert(new_path, listed.clone());
         }

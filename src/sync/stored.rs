@@ -75,8 +75,10 @@ impl<'a> StoredFolder<'a> {
                     None => None,
                 };
 
-                // Add the folders above the path that is recorded below, because they need not have
-                // markers of their own. The root folder, with the empty path, is always added.
+                // `recorded` is the path that this file adds to the listing: its own, or that of an
+                // excluded folder that contains it. The ancestors of that path may have no markers,
+                // so give each an `IMPLIED` entry, which says only that the folder exists. The root
+                // folder, with the empty path, is always added.
                 let recorded = left_out.as_ref().map_or(&*path, |(left_out_path, _)| left_out_path);
                 for folder in downwards(recorded).filter(|it| it.is_empty() || *it != recorded) {
                     if !side.entries.contains_key(folder) {
@@ -182,8 +184,9 @@ impl<'a> StoredFolder<'a> {
             ));
         }
 
-        // Read exactly the version whose kind was checked. Take it from the history, because a file
-        // that is constantly appended to would have moved on by the time of the read.
+        // Read exactly the version whose kind was checked. A file that is constantly appended to
+        // would have a newer version by the time of the read. So read from the store's history: ask
+        // for the file as it was at the log index of the checked version.
         let from_history = ReadOptions { at: Some(current.file.index), ..options(None) };
         match self.client.read(&name, from_history).await {
             Err(error) if error.code() == "history_gone" => {}

@@ -59,8 +59,9 @@ impl Synchronization {
     /// Lists the stored folder, which need not exist if it is the destination.
     pub async fn list_stored(&self, client: &Client) -> Result<Side, Error> {
         if self.down && self.delete {
-            // A scoped token's listing omits the files outside its scope, so `--delete` would
-            // remove their local copies.
+            // A token may be limited to a *scope* of name prefixes; an empty scope means no limit.
+            // The listing omits the files outside the scope, so `--delete` would remove their local
+            // copies.
             let scope = client.scope().await?;
             let sees_whole_folder =
                 scope.is_empty() || scope.iter().any(|allowed| self.prefix.starts_with(allowed));
@@ -112,7 +113,8 @@ impl Synchronization {
             delete: self.delete,
             max_delete: self.max_delete,
             dry_run: self.dry_run,
-            // An upload always asks the cluster first which files it will refuse.
+            // `Some` makes an upload ask the cluster first which files it will refuse. The time
+            // matters only for an old server (see `now`), so 0 stands in if it is unknown.
             forecast_at: Some(self.now.unwrap_or(Timestamp::from_seconds(0))),
             ..Settings::default()
         }

@@ -1,25 +1,35 @@
-//! This module encodes and decodes the payloads of the records in segments and packs. The table
-//! gives the size of each field in bytes. All numbers are little-endian.
+//! This module encodes and decodes the payloads of records. Records are stored in *segments*, which
+//! are the files of the log, and in *packs*, which hold the chunks that snapshots consist of.
 //!
-//! | kind | payload |
-//! |---|---|
-//! | vote | term (8), server or 0 (8), whether recovering (8) |
-//! | entries | index of the first (8), count (4), second checksum (4), the entries |
-//! | an entry | term (8), length (4), kind (4), bytes |
-//! | snapshot | a vote, whether the log is kept (4), length (4), metadata, chunk IDs (32 each) |
-//! | snapshot on the log | number of its chunks in the log (8), these, then as a snapshot |
-//! | a chunk in the log | position in the list of IDs (8), segment (8), offset (8), length (8) |
-//! | chunk | its ID (32), its bytes |
-//! | list | its ID (32), the IDs in it (32 each), where each of these is in the log |
-//! | where in the log | segment (8), offset (4), length (4); zeros if it is not there |
+//! A chunk is *in the log* if its bytes are part of an entry in a segment. Such a chunk needs no
+//! record in a pack. Instead, the record that names the chunk also states where it is.
 //!
-//! A chunk is *in the log* if its bytes are part of an entry in a segment, so that it needs no
-//! record in a pack. A *snapshot on the log* is a snapshot that names such chunks.
+//! Below, the size of each field is given in bytes. All numbers are little-endian.
+//!
+//! The payloads in segments:
+//!
+//! - **Vote:** the term (8), the server that was voted for or 0 (8), and whether this server is
+//!   recovering from the loss of its data (8).
+//! - **Entries:** the index of the first entry (8), the number of entries (4), and a second
+//!   checksum (4). Then, for each entry: its term (8), its length (4), its kind (4), and its bytes.
+//! - **Snapshot:** the fields of a vote, whether the log is kept (4), the length of the metadata
+//!   (4), the metadata, and the IDs of the snapshot's chunks (32 each).
+//! - **Snapshot on the log**, which is a snapshot that names chunks in the log: the number of those
+//!   chunks (8). Then, for each of them: its position among the snapshot's IDs (8), its segment
+//!   (8), its offset (8), and its length (8). The fields of an ordinary snapshot follow.
+//!
+//! The payloads in packs:
+//!
+//! - **Chunk:** its ID (32), and its bytes.
+//! - **List**, which is a chunk that names further chunks: its own ID (32), and the IDs of those
+//!   chunks (32 each). Then, for each of them: its segment (8), its offset (4), and its length (4).
+//!   These three are zero for a chunk that is not in the log.
 //!
 //! Configurations and the metadata of snapshots are in the wire format of postcard.
 //!
 //! The [second checksum](second_checksum) of entries serves only to confirm a
-//! [correction](super::correction). Releases up to 0.1.2 write zeros there, and ignore it.
+//! [correction](super::correction), which repairs one wrong byte of a record with the help of the
+//! record's CRC. Releases up to 0.1.2 write zeros there, and ignore it.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -230,7 +240,7 @@ pub(super) fn entries_length(entries: &Entries) -> usize {
     ENTRIES_HEAD + entries.iter().map(length).sum::<usize>()
 }
 
-/// Returns the offset of each entry's payload in the record.
+/// Returns the offset of each entry's payload from the start of the record that holds `entries`.
 pub(super) fn payload_offsets(entries: &Entries) -> impl Iterator<Item = usize> {
     entries.iter().scan(HEAD + ENTRIES_HEAD, |at, entry| {
         let place = *at + ENTRY_HEAD;
@@ -335,7 +345,8 @@ pub(super) fn decode_list<'a>(
     payload: &'a [u8],
 ) -> Option<(&'a [u8], impl Iterator<Item = (ChunkId, ListedPlace)> + use<'a>)> {
     let rest = payload.strip_prefix(&id.0)?;
-    // Each chunk takes one ID in the first part of the payload, and one location in the second.
+    // The number of chunks is not stored. Each chunk takes a 32-byte ID in the first part of `rest`
+    // and a 16-byte location in the second, so 480 bytes are 10 chunks, with 320 bytes of IDs.
     let (list, places) = rest.split_at(rest.len() / (CHUNK_NAME + LISTED_PLACE) * CHUNK_NAME);
     let places = listed(list).zip(places.chunks(LISTED_PLACE)).filter_map(|(id, place)| {
         let mut place = PayloadReader(place);

@@ -22,7 +22,8 @@ pub(super) struct PayloadIndex {
     /// The indexed entries in order.
     order: VecDeque<Indexed>,
     /// The running total of the sizes of the *uncopied* payloads: those of at least
-    /// [`MIN_UNCOPIED`] bytes, which the log writes without copying them.
+    /// [`MIN_UNCOPIED`] bytes, which the log writes without copying them. Compaction does not
+    /// reduce the total, so only the difference between two of its values has a meaning.
     uncopied: u64,
 }
 
@@ -94,7 +95,8 @@ impl PayloadIndex {
     }
 
     /// Returns the total size of the payloads of at least [`MIN_UNCOPIED`] bytes, in the entries
-    /// from `first` on.
+    /// from `first` on. The log adds this to the size limit of its cache of entries: the index
+    /// keeps these payloads alive anyway, so evicting their entries would free nothing.
     pub(super) fn uncopied_bytes_from(&self, first: Index) -> u64 {
         let place = self.order.partition_point(|entry| entry.index < first);
         self.order.get(place).map_or(0, |entry| self.uncopied - entry.uncopied_before)

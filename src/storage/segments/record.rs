@@ -1,5 +1,6 @@
-//! Segments and packs consist of checksummed records, which this module writes and parses. All
-//! numbers are little-endian; every record begins at a multiple of 8 bytes.
+//! This module writes and parses checksummed records. Two kinds of file consist of them:
+//! *segments*, which hold the log, and *packs*, which hold the chunks of snapshots. All numbers are
+//! little-endian; every record begins at a multiple of 8 bytes.
 //!
 //! | bytes | what |
 //! |---|---|
@@ -11,23 +12,32 @@
 //! | length | payload |
 //! | 0 to 7 | zeros |
 //!
+//! The five fields before the payload are the record's *head*. The lag tells recovery how far the
+//! log was durable. For example, record 10 with a lag of 3 shows that all records up to 7 were
+//! fsynced.
+//!
+//! A segment begins with a *header*, which is a whole record that describes the file. The last
+//! [`LINK_BYTES`] of a segment are reserved for its *link*, a record that names the next segment.
+//! The link is outside the sequence of the other records. Packs have no header, and their records
+//! are not numbered: each has the sequence number 1.
+//!
 //! A record's *place* consists of the cluster, the server, the file and the offset. The checksum
-//! covers it, so a record that was written to the wrong place is not valid there.
+//! covers it, so a record that was written to the wrong place is not valid there. For a header, the
+//! place is only the offset, because its payload already names the cluster, the server and the
+//! file.
 //!
 //! In segments, the checksum also covers the log's *salt*, a random number that is stored only in
 //! the segments' headers. Clients may know everything else, but without the salt they cannot store
-//! content that looks like a valid record. For a header, the place is only the offset, because the
-//! header itself states its owner.
+//! content that looks like a valid record.
 //!
-//! Packs have no header, and their records are not numbered: each has the sequence number 1.
+//! **The checksum** is a CRC-32 (IEEE), which is computed in three steps:
 //!
-//! The last [`LINK_BYTES`] of a segment are reserved for its *link*, a record that names the next
-//! segment. The link is outside the sequence of the other records.
-//!
-//! **The checksum** is a CRC-32 (IEEE). Its initial value is the CRC-32 of the cluster (16 bytes),
-//! the server (8), 0 for a segment or 1 for a pack (1), and the number of the file (8); in a
-//! segment, that value is XORed with the salt. For a header, the initial value is 0. The checksum
-//! then covers the offset of the record in its file (8), and the rest of the record.
+//! 1. Take the CRC-32 of the cluster (16 bytes), the server (8), 0 for a segment or 1 for a pack
+//!    (1), and the number of the file (8).
+//! 2. In a segment, XOR that value with the salt. The result is the *seed*. For a header, the seed
+//!    is 0 instead.
+//! 3. With the seed as the initial value, hash the offset of the record in its file (8), and then
+//!    all of the record except for the checksum itself.
 //!
 //! **The header** is the first record of every segment, and has this payload:
 //!
@@ -87,7 +97,7 @@ pub(crate) enum RecordKind {
     List = 9,
 }
 
-/// The initial value of checksums, which depends on the owner and the file of the records.
+/// The initial value of checksums, which depends on the cluster, the server and the file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct CrcSeed {
     crc: u32,
@@ -225,6 +235,8 @@ pub(super) fn size(length: usize) -> usize {
 }
 
 /// Returns the XOR of the stored and the computed checksum of a record, which is 0 if it is intact.
+/// `record` is the bytes of this record alone, so the caller must have set the record's offset in
+/// `crc_seed`, with `at_offset`.
 pub(super) fn checksum_difference(record: &[u8], crc_seed: CrcSeed) -> Option<u32> {
     let (stored, rest) = record.split_first_chunk()?;
     Some(u32::from_le_bytes(*stored) ^ crc_seed.crc(0, rest))
@@ -416,9 +428,12 @@ impl Record {
     }
 }
 
-/// The CRCs of a file's prefixes, at every 512th byte. With them, verifying a record takes the same
-/// time whatever its length. Otherwise, clients could delay the start of a server by storing bytes
-/// that look like the heads of a million long records.
+/// The CRCs of a file's first 0, 512, 1024 ... bytes. With them, verifying a record takes the same
+/// time whatever its length.
+///
+/// That matters in `Record::search`, which verifies everything that looks like the head of a
+/// record. Clients could store bytes that look like the heads of a million long records, and
+/// hashing each of those in full would delay the start of a server.
 struct PrefixCrcs(Vec<u32>);
 
 impl PrefixCrcs {
@@ -442,16 +457,20 @@ impl PrefixCrcs {
 
     /// Returns the same as [`CrcSeed::crc`] for a record, without reading all of it.
     ///
-    /// CRCs are linear. So in the CRC of the file up to the record's end, the contribution of the
-    /// bytes before the record can be cancelled, and replaced by that of the record's seed.
+    /// The record's checksum and the CRC of the file up to the record's end both finish with the
+    /// same bytes, `at..end`. They differ only in the value that the CRC has before those bytes:
+    /// `start_crc` for the record, and `before(at)` for the file.
+    ///
+    /// CRCs are linear. So if the two start values differ by `d`, the results differ by a value
+    /// `shift(d)` that depends only on `d` and on the number of bytes. The record's checksum is
+    /// therefore `shift(start_crc ^ before(at)) ^ before(end)`.
     fn of_record(&self, file: &[u8], record: &Record, crc_seed: CrcSeed) -> u32 {
         let at = record.at + ALIGNMENT;
         let end = record.end;
         // Hash the record's place and its length field, which ends at `at`, directly.
         let start_crc = crc_seed.crc(record.at as u64, &file[record.at + CRC_BYTES..at]);
 
-        // Derive the contribution of the bytes `at..end` from the prefixes that end at those
-        // offsets.
+        // For the CRCs `a` and `b`, `a.combine(b)` computes `shift(a) ^ b`, for the length of `b`.
         let mut crc = Hasher::new_with_initial(start_crc ^ self.before(file, at));
         let crc_up_to_end = self.before(file, end);
         crc.combine(&Hasher::new_with_initial_len(crc_up_to_end, (end - at) as u64));

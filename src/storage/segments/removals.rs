@@ -11,7 +11,8 @@ use jangada_raft::Time;
 use super::SegmentLog;
 use crate::disk::{Change, Disk};
 
-/// The maximum rate of removals, unless segments are created faster than this.
+/// The maximum rate of removals, unless segments are created faster than this. With the usual
+/// segments of 16 MiB, the pause between two removals is about 100 ms.
 const BYTES_PER_MILLISECOND: u64 = 160 << 10;
 /// The log counts as idle if it was not written for this many times the pause between two removals.
 /// With the usual size of a segment, that is about a second.
@@ -51,14 +52,19 @@ impl<D: Disk> SegmentLog<D> {
         (millis > 0 && has_space).then(|| Duration::from_millis(millis))
     }
 
-    /// Appends the removals that are due to `changes`, which are the log's part of the next batch.
+    /// Adds to `changes` the removals whose time has come. `changes` is the log's part of the next
+    /// *batch*, a group of changes that the disk applies with one fsync.
+    ///
+    /// A removal is either *scheduled*, which happens once per pause, or is made in exchange for a
+    /// file that the batch creates.
     pub(super) fn add_removals(&mut self, changes: &mut Vec<Change>, now: Time) {
         // Remove as many files as the batch creates, so that removals keep up with a busy log.
         let mut count =
             changes.iter().filter(|change| matches!(change, Change::Create { .. })).count();
 
-        // But a batch that creates a file is slow already. If the previous segment was created more
-        // than one pause ago, the scheduled removals can keep up, so remove one file less.
+        // But a batch that creates a file is slow already, so spare it a removal where possible. If
+        // the previous segment was created more than one pause ago, segments are created more
+        // slowly than the scheduled removals free them. Then remove one file less.
         if count > 0 {
             let previous_creation = self.removal_clock.created_at.replace(now);
             if let Some(created_at) = previous_creation

@@ -1,5 +1,9 @@
 //! This module describes a log for an operator who inspects a data directory: one line for each
 //! record or entry ([`LogDumpLine`]), and a summary of the whole ([`LogSummary`]).
+//!
+//! The log is a series of numbered *records*, in files called *segments*. One record may hold
+//! several Raft entries. The chunks of the snapshot are in separate files called *packs*, or in the
+//! segments in which they arrived as entries.
 
 use std::fmt;
 use std::ops::RangeInclusive;

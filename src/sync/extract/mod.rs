@@ -1,4 +1,6 @@
 //! Writes the files of a restore point into a local directory, for `jangada archive restore --to`.
+//! A *restore point* is a full snapshot of a cluster in the *archive*, which is kept in an external
+//! object store.
 //!
 //! Unlike a folder transfer such as `jangada sync`, an extraction fetches files in archive order,
 //! many per request, and flushes the file system to disk once at the end. A file that exists
@@ -69,9 +71,11 @@ pub async fn extract(
     progress: &dyn Fn(u64),
 ) -> Result<Extracted, Error> {
     let local = LocalFolder::new(&crate::file_system::RealFileSystem, dir);
+    // The empty path is `dir` itself, and `None` gives it the default mode.
     local.create_folder("", None)?;
     let extraction =
         Extraction { chunks: &point.chunks, dir, replace, progress, done: RefCell::default() };
+    // These files cannot be restored, because the archive's description of them is corrupted.
     for (name, why) in &point.lost {
         extraction.record(name, Err(Error::Damaged(why.clone())));
     }
@@ -160,7 +164,9 @@ impl Extraction<'_> {
         local: &LocalFolder<'_>,
         point: &'a Files,
     ) -> BTreeMap<&'a str, TimeAndMode> {
-        // Cut each name after its last `/`, and add all ancestors of the resulting folders.
+        // Cut each name after its last `/`, and add all ancestors of the resulting folders. For
+        // `a/b/c`, that gives `a/` and `a/b/`. `skip(1)` omits the empty path of the root
+        // directory.
         let parents: BTreeSet<_> = point
             .files
             .iter()
@@ -175,6 +181,8 @@ impl Extraction<'_> {
             let found = local.find(folder);
             let is_new = found.is_err();
             let prepared = match found {
+                // Before anything is written into an existing directory, take away the permissions
+                // of group and others that the archived folder does not give.
                 Ok(found) if found.is_dir() => match time_and_mode.mode() {
                     Some(mode) => local.restrict(folder, mode),
                     None => Ok(()),
@@ -229,7 +237,9 @@ impl Extraction<'_> {
 
     /// Sets the final time and mode of each directory, children first.
     fn finish_folders(&self, local: &LocalFolder<'_>, folders: BTreeMap<&str, TimeAndMode>) {
-        // `Entry::IMPLIED` only requires that the path is still a directory.
+        // `restore_mode` undoes the `make_writable` of `create_folders`. `set_time_and_mode` first
+        // checks that the path matches an expected entry, and any directory matches
+        // `Entry::IMPLIED`.
         for (folder, time_and_mode) in folders.into_iter().rev() {
             let result = local
                 .restore_mode(folder)
@@ -284,9 +294,10 @@ impl Extraction<'_> {
     async fn write_large(&self, file: &ArchivedFile) -> Result<bool, Error> {
         let mut target = Target::new(self.dir, file, self.replace);
 
-        // Without a hash of the whole file, an existing file is compared extent by extent, using
-        // the hashes of the chunks. The last extent may be only a part of its chunk, so fetch its
-        // bytes to compute its own hash.
+        // A file that was uploaded in parts may have no hash of its whole content. Then a local
+        // file is compared extent by extent, with the hashes of the chunks. That works only for an
+        // extent that is a whole chunk. The last extent may be less, so fetch its bytes and hash
+        // them.
         if let Some(last) = file.extents.last_chunk::<1>()
             && !file.details.info.hash.is_known()
         {

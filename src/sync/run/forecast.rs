@@ -89,7 +89,8 @@ impl Run<'_> {
         }
     }
 
-    /// Returns whether a step needs a write, whatever a comparison of the hashes shows.
+    /// Returns whether a step needs a write, whatever a comparison of the hashes shows. That is so
+    /// if the content is known to differ, or if the destination lacks the source's time or mode.
     fn is_sure_to_write(&self, (path, difference): &Step<'_>) -> bool {
         let wanted = self.source.entries[*path].time_and_mode;
         let has_time_and_mode = |existing: &Entry| wanted.holds_for(existing.time_and_mode);
@@ -98,7 +99,7 @@ impl Run<'_> {
     }
 
     /// Asks the cluster which of the `steps` and the `deleted` paths it will refuse. Also reports
-    /// what the bucket's rules will do to the files that it accepts.
+    /// what the bucket's rules, such as an expiry, will do to the files that the cluster accepts.
     async fn ask_for_refusals(
         &self,
         folder: &StoredFolder<'_>,
@@ -123,6 +124,7 @@ impl Run<'_> {
         let mut refusals = Refusals::new();
         let mut effects = RuleEffects::default();
         for mut request in in_batches(writes.chain(deletions)) {
+            // Have the cluster also check the size of each file, and whether it can store the time.
             request.is_upload = true;
             let plan = folder.client.plan(&request, now).await?;
             for (file, prediction) in request.files.iter().zip(&plan.files) {
@@ -164,6 +166,8 @@ impl Run<'_> {
         }
 
         // `obstacles_to` returns a message for each limit or quota that a growth would exceed.
+        // These messages are unrelated to `plan::Obstacle`. `is_planned` lets it deduct unfinished
+        // uploads of the same files, whose space the cluster has counted already.
         let planned = BTreeSet::from_iter(steps.iter().map(|step| folder.name(step.0)));
         let is_planned = |name: &str| planned.contains(name);
         let obstacles_to = |growth| folder.client.obstacles_to(growth, &is_planned, now);

@@ -4,7 +4,8 @@
 //!
 //! Paths are relative to the transfer's root folder, whose own path is empty. A *step* is the path
 //! of a source entry that may have to be copied or updated, together with how the destination
-//! differs. The *surplus* is the set of paths that `--delete` removes.
+//! differs. The *surplus* is the set of paths that `--delete` removes. A path is *respelled* if the
+//! destination has it in another letter case, on a file system that ignores case.
 
 use std::collections::BTreeSet;
 
@@ -35,14 +36,16 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Restricts each existing local folder to the permissions of its source.
+    /// Restricts each existing local folder: takes away the permissions for group and others that
+    /// its source lacks.
     ///
     /// A read-only folder whose contents will change is also made writable for its owner. This is
     /// done only if the transfer would set the folder's mode or delete the folder anyway.
     pub(super) fn prepare_local_folders(&self, steps: &[Step<'_>], surplus: &BTreeSet<String>) {
         let Some(local) = self.local_dest() else { return };
 
-        // Collect the folders in or below which an entry is created, deleted or renamed.
+        // Collect the folders in or below which an entry is created, deleted or renamed. For the
+        // entry `a/b/c`, these are the root folder, `a/` and `a/b/`.
         let is_copy = |step: &&Step<'_>| step.1 != Difference::TimeAndMode;
         let copied = steps.iter().filter(is_copy).map(|step| step.0);
         let deleted_or_renamed = surplus.iter().chain(self.respelled.keys()).map(String::as_str);
@@ -51,8 +54,8 @@ impl<'a> Run<'a> {
 
         for path in self.dest.entries.keys().filter(|path| is_folder(path)) {
             let mode = self.time_and_mode_for(path).mode();
-            // Use the source's copy of the path, which lives long enough to be stored in
-            // `unusable`.
+            // `source_path` equals `path`. But it borrows from the source's listing, and so lives
+            // long enough for `mark_unusable_on_error` to store it.
             if let Some(mode) = mode
                 && let Some((source_path, _)) = self.source.entries.get_key_value(path)
             {
@@ -100,7 +103,8 @@ impl<'a> Run<'a> {
         let Route::Down(_, local) = self.route else { return };
 
         // Rename the entries, children first. A folder that contains excluded or skipped entries
-        // keeps its name, because the exclude patterns might not match them under the new name.
+        // (`spares_below`) keeps its name, because the exclude patterns might not match them under
+        // the new name.
         let paths = self.respelled.keys().rev().filter(|it| !self.dest.spares_below(it));
         for path in paths {
             if !self.settings.delete || self.report.has_failures() {
@@ -130,14 +134,16 @@ impl<'a> Run<'a> {
         let time_and_mode = self.time_and_mode_for(path);
         let existing = self.dest.entries.get(path);
 
-        // A folder that is missing, or whose name collides with another, has been reported already.
+        // Skip a folder that something blocks, or that could not be created or restricted. Its
+        // error has been reported already.
         let is_usable = self.check_way(path).is_ok() && !self.is_unusable(path);
         if time_and_mode != TimeAndMode::NONE && is_usable {
             let has_changed = self.set_local_time_and_mode(
                 local,
                 path,
                 time_and_mode,
-                // A folder that this transfer has created only has to be a folder still.
+                // The local path must still match this entry. A folder that this transfer has
+                // created was never listed, so pass `IMPLIED`, which matches any folder.
                 existing.unwrap_or(&Entry::IMPLIED),
             )?;
             // Report an update only if the folder's own step has not reported a copy. It has if the

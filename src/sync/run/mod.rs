@@ -69,7 +69,8 @@ pub struct Settings {
     /// Whether changes are only reported.
     pub dry_run: bool,
     /// If set, an upload first asks the cluster which files it will refuse. The value is the
-    /// client's current time.
+    /// client's current time. It is needed if the server is too old to answer, in which case the
+    /// client makes that forecast itself.
     pub forecast_at: Option<Timestamp>,
 }
 
@@ -103,6 +104,8 @@ impl Route<'_> {
         settings: Settings,
         report: &dyn Reporter,
     ) {
+        // A local file system may ignore letter case. Rewrite the destination's listing with the
+        // source's spellings, so that `IMG.JPG` there is compared with the source's `img.jpg`.
         let respelled = match self {
             Route::Down(_, local) => {
                 spelling::match_spellings(source, &mut dest, |path| local.find(path).ok())
@@ -222,7 +225,8 @@ impl<'a> Run<'a> {
             } else if plan::obstacle(path, self.source, &self.dest).is_some() {
                 // The entries are equal, but something in the destination blocks the path, such as
                 // a file `a` for the path `a/b`. Add a step anyway, so that the conflict is
-                // reported unless the obstacle is deleted first.
+                // reported unless the obstacle is deleted first. `TimeAndMode` is the smallest
+                // difference, so the step copies no content.
                 steps.push((path.as_str(), Difference::TimeAndMode));
             }
         }

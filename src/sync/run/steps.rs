@@ -73,6 +73,7 @@ impl Run<'_> {
         if self.settings.no_replace && existing.is_some() {
             let reason =
                 "the destination file already exists, and --no-replace is given".to_owned();
+            // `--no-replace` applies to what is inside the top folder, which itself may exist.
             return if path.is_empty() {
                 Ok(Outcome::Nothing)
             } else {
@@ -80,7 +81,8 @@ impl Run<'_> {
             };
         }
 
-        // As with `cp`, a folder that exists keeps its permissions, unless `-p` is given.
+        // In a copy within the cluster, as with `cp`, a folder that exists keeps its permissions,
+        // unless `-p` is given.
         let keeps_folders = matches!(self.route, Route::Within(..)) && !self.settings.preserve;
         if keeps_folders && entry.kind == Kind::Folder && existing.is_some() {
             return Ok(Outcome::Nothing);
@@ -89,10 +91,11 @@ impl Run<'_> {
         // `same_content` is the destination's entry if its content need not be copied.
         let is_stored_top = path.is_empty() && !matches!(self.route, Route::Down(..));
         let same_content = match difference {
-            // Never replace the marker of a stored top folder. It may be the record of a bucket,
-            // with attributes of its own that a copy would lose.
+            // Never replace the marker of a stored top folder. That folder may be an S3 bucket,
+            // whose marker has attributes of its own that a copy would lose.
             Difference::Content if is_stored_top => existing,
             Difference::Content => None,
+            // The sizes are equal, and only the hashes can tell whether the contents are.
             Difference::Unknown if !self.has_equal_hashes(path, entry).await? => None,
             Difference::Unknown | Difference::TimeAndMode => existing,
         };
@@ -105,6 +108,7 @@ impl Run<'_> {
             self.refusals.get(path).is_some_and(|refusal| needs_copy || refusal.status != 413);
 
         // Do the least that is needed: nothing, an update of the time and mode, or a copy.
+        // `respelled` has the local file's name if that differs from `path` only in letter case.
         match (same_content, self.respelled.get(path)) {
             (Some(existing), _) if entry.time_and_mode.holds_for(existing.time_and_mode) => {
                 Ok(Outcome::Nothing)
@@ -179,6 +183,7 @@ impl Run<'_> {
     /// for a copy within the cluster, and if the stored hash is unknown.
     async fn has_equal_hashes(&self, path: &str, entry: &Entry) -> Result<bool, Error> {
         let (Route::Up(local, ..) | Route::Down(_, local)) = self.route else { return Ok(false) };
+        // The stored file is the source in a download, and the destination in an upload.
         let stored = entry.stored().or_else(|| self.dest.entries[path].stored());
         let Some(hash) = stored.and_then(|it| it.file.hash.as_ref()) else { return Ok(false) };
         let local_hash = {
@@ -225,7 +230,8 @@ impl Run<'_> {
                 let attributes = map_attributes(original.attributes);
                 to.copy(&original.file.name, path, attributes.as_ref(), existing).await?;
             }
-            // Local directories were created before this step, so only check the folder's marker.
+            // Local directories were created before this step, and any failure to create one has
+            // been reported. What remains is to check that the folder's marker has no content.
             Route::Down(_, local) if entry.kind == Kind::Folder => {
                 if self.is_unusable(path) {
                     return Ok(Outcome::Nothing);

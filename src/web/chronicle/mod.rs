@@ -1,9 +1,14 @@
 //! Collects the history that the laboratory page shows, such as recent messages, votes and
 //! overwritten entries. A cluster's status describes only the present.
 //!
-//! A [`Chronicle`] is fed with the lines of the trace, and with *facts*: the reports, such as log
-//! writes, that servers make to the invariant monitor. It produces *happenings*, which are the
-//! sentences of the page's narration, and a [`Track`], which is the data for the tape.
+//! A [`Chronicle`] has two inputs:
+//!
+//! - The lines of the *trace*, which lists the messages and events of a run.
+//! - *Facts*: the reports, such as log writes, that servers make to the monitor that checks Raft's
+//!   invariants.
+//!
+//! It produces *happenings*, which are the sentences of the page's narration. It also produces a
+//! [`Track`], which is the data for the *tape*, the timeline at the bottom of the page.
 //!
 //! A happening is *notable*, such as an election, or routine, such as a heartbeat. A *mark* is an
 //! event that the tape shows, such as a crash. A *stop* is a moment to which the page's step button
@@ -94,7 +99,8 @@ pub(crate) fn push_bounded<T>(queue: &mut VecDeque<T>, item: T, limit: usize) {
 }
 
 impl Track {
-    /// Returns the moments at which the page's step button stops, in order.
+    /// Returns the moments at which the page's step button stops, in order. `stride` says whether
+    /// it steps from message to message, or from one notable happening to the next.
     pub(crate) fn stops(&self, stride: Stride) -> &VecDeque<Time> {
         match stride {
             Stride::Message => &self.arrivals,
@@ -156,6 +162,7 @@ impl Chronicle {
 
         // Narrate the line first, because its sentence depends on the state before it.
         if let Some(happening) = narration::of_line(line, ended_message.as_ref(), &self.servers) {
+            // The expiry of a lock also gets a mark on the tape.
             if let TraceKind::Applied { command, .. } = &line.kind
                 && narration::is_expiry(command)
             {
@@ -230,8 +237,9 @@ impl Chronicle {
                 let past = self.past(server);
                 let first_overwritten = past.replace(at, first, entries);
 
-                // While `just_elected` is set, the write is narrated as a new leader's no-op. But a
-                // student's leader in an exercise need not begin with a no-op, so check the entry.
+                // While `just_elected` is set, the write is narrated as a new leader's no-op. But
+                // the servers may run a student's own Raft, whose leaders need not begin with a
+                // no-op. So clear the flag unless the first entry is one.
                 let no_op = Entry { term: past.term, payload: Payload::NoOp };
                 past.just_elected &= entries[0] == EntryDigest::of(&no_op);
                 let last = Index(first.0 + entries.len() as u64 - 1);
@@ -247,6 +255,8 @@ impl Chronicle {
             }
             Fact::WroteSnapshot { server, last_included, .. } => {
                 let past = self.past(server);
+                // The leader's snapshot has replaced the whole log. Only the entries after the
+                // snapshot are shown as removed. Those that it covers are simply forgotten.
                 past.replace(at, last_included.index.next(), &[]);
                 past.log.clear();
             }

@@ -1,9 +1,14 @@
 //! When a server starts, it scans its packs to rebuild the index of its chunks.
 //!
+//! A snapshot consists of *chunks*. A *list* is a chunk that names further chunks, so a snapshot is
+//! a tree. Chunks are stored in *packs*, which are files with one record for each chunk. But a
+//! chunk whose bytes arrived as part of a log entry stays *in the log*: it is read from the segment
+//! (the file of the log) that holds that entry.
+//!
 //! The scan has four steps:
 //!
-//! 1. `scan_packs` lists the records of all packs. It reads only the header of each record, which
-//!    says where the next one begins.
+//! 1. `scan_packs` finds the records of all packs. It reads only the header of each record, which
+//!    has the chunk's ID and says where the next record begins.
 //! 2. `find_lists` reads the snapshot's tree of lists, which shows which chunks are referenced.
 //! 3. `find_in_log` adds the chunks that are stored in segments of the log. The records of the
 //!    snapshot and of its lists say where those chunks are.
@@ -13,9 +18,9 @@
 //! later. Only if one of the snapshot's chunks is not found, the scan is repeated and reads the
 //! packs completely.
 //!
-//! If a list has several intact records, the last one is used, because the list's chunks may have
-//! moved since the others were written. For the same reason, a list that the snapshot does not
-//! reference is not kept.
+//! The locations in a list's record can become outdated, because garbage collection moves chunks.
+//! So if a list has several intact records, the last one is used. For the same reason, a list that
+//! the snapshot does not reference is not kept.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -71,7 +76,8 @@ impl Packs {
             let gone = packs.find_in_log(disk, log, in_log)?;
             packs.find_in_packs(disk, found, options.unreferenced_bytes, depth);
 
-            // If a chunk has vanished from the log and has no copy in a pack, note where it was.
+            // If a chunk has vanished from the log and has no copy in a pack, note where it was, so
+            // that the error for the lost chunk can name a file and an offset.
             let lost = gone.into_iter().filter(|(id, _)| !packs.has(id));
             let first_lost = lost.map(|(_, place)| (place.pack, place.at)).min();
             packs.unreadable = packs.unreadable.or(first_lost);
@@ -154,7 +160,8 @@ impl Packs {
             copies.entry(*id).or_default().push(*place);
         }
 
-        // Walk the tree of lists, and use the last intact record of each.
+        // Walk the tree of lists, and use the last intact record of each. `retain` adds a reference
+        // to each chunk that the snapshot names, and `add_list` to each chunk that a list names.
         self.retain(snapshot.chunks.iter().copied());
         let mut unread_lists: Vec<_> = snapshot.chunks.iter().copied().filter(is_list).collect();
         while let Some(id) = unread_lists.pop() {
@@ -195,6 +202,8 @@ impl Packs {
                 Some(Some(bytes)) => *bytes,
                 Some(unknown) => {
                     let bytes = *unknown.insert(disk.size(file)?);
+                    // The log needs its segments from `log.beginning` on. An earlier segment is
+                    // kept only for its chunks, so garbage collection treats it like a full pack.
                     let is_needed = file >= FileId::Log(log.beginning.file);
                     let pack = if is_needed { Pack::of_log() } else { Pack::closed(bytes) };
                     self.files.insert(file, pack);
@@ -230,9 +239,11 @@ impl Packs {
                 continue;
             }
 
-            // The first copy of a referenced chunk was durable before the snapshot. A further copy,
-            // or an unreferenced chunk, may have been torn by a crash, so verify its hash. That is
-            // not necessary after a full scan, which has checked the CRC of every record.
+            // A snapshot is saved only after its chunks are durable, so the first copy of a
+            // referenced chunk is complete. A copy is the first if its chunk has no place in the
+            // index yet. A further copy, or an unreferenced chunk, may have been torn by a crash,
+            // so verify its hash. That is not necessary after a full scan, which has checked the
+            // CRC of every record.
             let was_durable = known.is_some_and(|chunk| chunk.place.is_none());
             let may_be_torn = depth == ScanDepth::Headers && !was_durable;
             if may_be_torn && !place.holds_intact(disk, &id) {
@@ -241,7 +252,9 @@ impl Packs {
 
             if is_unreferenced {
                 budget -= place.record_bytes();
-                // Keep the chunk until the next snapshot is durable, as if it had just been put.
+                // Keep the chunk until the next snapshot is durable, as if it had just been stored.
+                // That lets an interrupted snapshot transfer resume. The 0 is the number of
+                // snapshots that have been saved since the server started.
                 self.hold(id, 0);
             }
             self.add_place(id, place);
@@ -326,7 +339,8 @@ fn read_pack(identity: &Identity, file: FileId, bytes: &[u8]) -> PackContents {
             let rest = &bytes[at..];
             let first_nonzero = at + rest.iter().position(|byte| *byte != 0)?;
             contents.unreadable.get_or_insert(at as u64);
-            // Round down, because records begin at multiples of 8 bytes.
+            // Round down, because records begin at multiples of 8 bytes. The minimum sequence
+            // number, 1, excludes nothing: all records in packs have that number.
             Record::search(bytes, first_nonzero / 8 * 8, crc_seed, 1).next()
         });
         let Some(record) = next else { return contents };

@@ -2,18 +2,21 @@
 //! [corrects](crate::segments::correction) the records that it can, and drops corrupted entries
 //! that the snapshot covers.
 //!
-//! The contents of files stay in the log's segments, so the most recent contents are in records
-//! that recovery reads. Corruption there should cost one file, and not the whole server. Recovery
-//! therefore skips the [holes](super::holes) of the log, which are runs of lost records, and drops
-//! the entries up to the snapshot, as compaction would. It refuses the log unless each hole is
-//! known to have held nothing that is still needed:
+//! The content of a stored file arrives in log entries, and a snapshot refers to it there instead
+//! of copying it. So recovery reads records whose only remaining use is to hold such content.
+//! Corruption in one of them should cost one file, and not the whole server.
+//!
+//! Recovery therefore skips the [holes](super::holes) of the log, which are runs of lost records,
+//! and drops the entries up to the snapshot, as compaction would. It refuses the log unless each
+//! hole is known to have held nothing that is still needed:
 //!
 //! - Unless a hole is recognizably one record of entries, it may have held a vote or a snapshot. A
 //!   later snapshot record must then make up for it, because that record also repeats the vote.
 //! - No entry may be missing between the snapshot and the entries that follow the last hole. For
 //!   example, if the snapshot ends at index 100, those entries must begin at 101 or earlier.
-//! - If no entries follow the last hole, the length fields in the hole must show that the snapshot
-//!   covers all entries that were in it.
+//! - If no entries follow the last hole, the snapshot must cover all entries that were in the hole.
+//!   Their number is taken from the corrupted record, and is trusted only if the lengths of that
+//!   many entries add up to the size of the hole.
 
 use std::collections::BTreeMap;
 
@@ -55,6 +58,8 @@ impl<D: Disk> SegmentLog<D> {
         identity: Identity,
         options: Options,
     ) -> Result<Self, StorageError> {
+        // `CorrectedDisk` applies corrections only to what is read from it. The disk itself does
+        // not change until `write_back`, when the log is known to be usable.
         let mut disk = CorrectedDisk::new(disk);
         let mut found = disk.recover_log(&identity, &options)?;
 
@@ -150,10 +155,14 @@ impl LogFiles {
     pub(super) fn pass_hole(&self, end: LogEnd) -> Option<(Record, LogEnd)> {
         let file = &self.files[end.place];
         let Skip { hole, next_record } = *self.skips.get(&(file.number, end.at))?;
+        // The walk must have entered a file (`opened`), and the hole must begin with the sequence
+        // number that the walk expects next.
         if !end.opened || hole.first != end.next {
             return None;
         }
 
+        // The placeholder is never decoded, because recovery recognizes it with `hole_at`. Only its
+        // byte range and its sequence number matter, and it states nothing to be synced.
         let record = Record {
             kind: RecordKind::Entries,
             sequence: hole.last,
@@ -178,7 +187,9 @@ impl Replay {
     pub(super) fn skip(&mut self, segment: u64, record: &Record, hole: Hole) {
         // Compute an upper bound for the last index of the log. The first index that the hole
         // states may be corrupted, so it is not used. But the hole's entries can only continue or
-        // replace earlier ones, so the log has grown by at most their count.
+        // replace earlier ones, so the log has grown by at most their count. For example, a log
+        // that ended at 100 ends at 105 or earlier after a hole with 5 entries. Any other kind of
+        // hole gives no bound.
         let last_before_hole = self.last_written.unwrap_or(self.log.last.index);
         let count = match hole.content {
             Content::Entries(_, count) => count,
@@ -205,6 +216,7 @@ impl Replay {
     /// may have held something that is still needed: the latest vote, the latest snapshot, or an
     /// entry after that snapshot.
     pub(super) fn drop_covered_entries(&mut self) -> bool {
+        // The caller refuses a log without a snapshot itself, with another error.
         let Some((snapshot, _)) = &self.snapshot else { return true };
         let covered = snapshot.meta.last_included;
         if self.skipped.is_empty() {
@@ -223,7 +235,7 @@ impl Replay {
         }
 
         // Otherwise, `self.log` holds the entries after the last hole. They must overlap the end of
-        // the snapshot, or begin right after it.
+        // the snapshot, or begin right after it. (`base` is the position before the first of them.)
         if !(self.log.base.index..=self.log.last.index).contains(&covered.index) {
             return false;
         }

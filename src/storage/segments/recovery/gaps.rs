@@ -1,6 +1,6 @@
-//! This module recovers a log for a salvage although entries after its snapshot are lost.
-//! Otherwise, one bad sector among the recent writes of a single server would cost all of its
-//! files.
+//! This module recovers a log for a *salvage*, which creates a new cluster from the data of one
+//! server, even if entries after the log's snapshot are lost. Without it, one bad sector among the
+//! recent writes of a cluster's only server would cost all stored files.
 //!
 //! Recovery takes the latest snapshot that it can read, and puts a no-op in the place of each later
 //! entry that it cannot read. The result is a state that the cluster may never have had. So a
@@ -124,6 +124,7 @@ pub(super) fn recover_with_gaps(
         entries.push(entry);
         log.append(next, entries.into());
     }
+    // It is not known how many entries a hole at the end held, so report one.
     if state.is_end_lost {
         lost.add(log.last.index.next(), 1);
     }

@@ -1,20 +1,30 @@
 //! [`CorruptedLog`] walks through a corrupted log and past the records that it has lost, so that an
 //! inspection or a salvage can use the rest.
 //!
-//! A *hole* is a run of sequence numbers without a valid record, although a later record states
-//! that the first of them was fsynced. After a hole, the walk continues with the next valid record.
+//! The log is stored in files called *segments*. Its records have consecutive sequence numbers, and
+//! each record states up to which number the log had been fsynced when it was written. A *hole* is
+//! a run of sequence numbers without a valid record, although a later record states that the first
+//! of them was fsynced. After a hole, the walk continues with the next valid record.
 //!
-//! The exception is a *doubtful* record, which may be left over from a *torn tail*: the unsynced
-//! writes that a crash interrupted. Recovery cuts such a tail off without erasing it, and the
-//! server reuses its sequence numbers in the next segment. So the walk never resumes at a doubtful
-//! record.
+//! But not every valid record belongs to the log. A *torn tail* is the unsynced writes that a crash
+//! interrupted. Recovery cuts such a tail off without erasing it, and the server reuses its
+//! sequence numbers in the next segment. For example, if a crash tears record 12 and leaves 13
+//! intact, the next segment begins with a new record 12, and the old 13 stays on the disk. A record
+//! that may be such a leftover is *doubtful*, and the walk never resumes at a doubtful record.
 //!
-//! The *salt* is a random input to every record's checksum, and is stored in the segments' headers.
-//! A *link* is a record at the end of a segment that names the next segment, whose header was
-//! durable by then. A *sync mark* is a record without a payload.
+//! Other terms in this file:
+//!
+//! - A *header* is the first record of a segment. A *head* is the fields of any record that come
+//!   before its payload.
+//! - The *salt* is a random input to the records' checksums, and is stored in the headers.
+//! - A *link* is a record at the end of a segment that names the next segment. It is written only
+//!   once the header of that segment is durable.
+//! - A *sync mark* is a record without a payload, which only states how far the log is synced.
 //!
 //! Throughout the file, a `LogEnd` named `end` is how far the walk has come: `end.at` is the offset
 //! after the last valid record, and `end.next` is the sequence number that should follow.
+//! `end.place` is the position of that record's file in the list of files, and `end.opened` is
+//! `false` until the walk has found its first record.
 
 use bytes::Bytes;
 use jangada_raft::Index;
@@ -78,6 +88,7 @@ impl CorruptedLog {
         identity: &Identity,
     ) -> Result<Self, StorageError> {
         let disk = TolerantReader::new(disk);
+        // `false` accepts a log whose first files are missing. The walk reports them as a hole.
         let mut files = LogFiles::read_from(&disk, identity, false)?;
         files.restore_salt(identity);
         Ok(Self { files, unreadable: disk.unreadable.get() })
@@ -125,6 +136,7 @@ impl CorruptedLog {
                     if !was_gap_synced || record.sequence >= first_doubtful {
                         break;
                     }
+                    // A number that goes backwards is explained neither by a hole nor by a crash.
                     if record.sequence < end.next {
                         return Err(self.files.corrupted(end));
                     }
@@ -151,10 +163,15 @@ impl CorruptedLog {
     /// Returns the lowest sequence number at which a record of this file may be left over from a
     /// torn tail. `place` is the position of the file in the list of files.
     ///
-    /// A record cannot be such a leftover if all records before it were synced, or if its sequence
-    /// number is below that of the next segment's header.
+    /// Either of two facts shows that a record is not such a leftover:
+    ///
+    /// - Its sequence number is below that of the next segment's header. After a torn tail, that
+    ///   header takes the first number that was cut off, so all lower numbers were kept.
+    /// - All records before it were synced. No crash can have torn any of those, so recovery
+    ///   reached this record and kept it.
     fn first_doubtful(&self, place: usize, records: &[Record]) -> u64 {
         let files = &self.files.files;
+        // If a later header is lost, its number is unknown. The 0 then rules out no record.
         let header_sequence =
             |file: &LogFile| file.header().map_or(0, |(_, record)| record.sequence);
         let linked_header = files[place].link().map(|(_, header)| header);
@@ -178,7 +195,8 @@ impl CorruptedLog {
             Hole { file: FileId::Log(file), at: at as u64, first, last, content }
         };
 
-        // The hole is within one file, so the space that it takes shows the size of its payloads.
+        // The hole is within one file. Its size in bytes, minus one head for each lost record, is
+        // the total size of its payloads.
         if end.opened && place == end.place {
             let heads = HEAD.saturating_mul(count as usize);
             let payloads = next.at.checked_sub(end.at.saturating_add(heads));
@@ -208,6 +226,8 @@ impl CorruptedLog {
 impl LogFiles {
     /// Derives the salt from the records, if all headers are lost. No record is valid without it.
     fn restore_salt(&mut self, identity: &Identity) {
+        // Files count as obsolete only because a valid header says so, and that header has the
+        // salt.
         if !self.obsolete.is_empty() || self.files.iter().any(|file| file.header().is_some()) {
             return;
         }
@@ -227,6 +247,9 @@ impl LogFile {
     fn error_of_salt(&self) -> Option<u32> {
         let candidates = Record::search_unverified(&self.bytes, HEADER_BYTES, 1);
         candidates.take(MAX_SALT_CANDIDATES).find_map(|(record, _)| {
+            // Assume that the record is intact, and that only the salt is wrong. The salt is XORed
+            // into the CRC's initial value, so running the CRC backwards turns the mismatch of the
+            // checksums into the wrong bits of the salt.
             let bytes = &self.bytes[record.at..record.end];
             let crc_seed = self.crc_seed.at_offset(record.at as u64);
             let difference = record::checksum_difference(bytes, crc_seed)?;
@@ -261,6 +284,9 @@ impl LogFile {
         if self.has_checksum_of_mark(end) {
             return Some(0);
         }
+        // `content` identifies a mark or a vote by its size alone, so trust such a length only if
+        // the kind agrees with it. `content` checks a greater length itself, by parsing the
+        // payload.
         match self.unverified_head(end)? {
             (length @ 0, RecordKind::SyncMark) | (length @ VOTE_LENGTH, RecordKind::Vote) => {
                 Some(length)
@@ -288,6 +314,7 @@ impl LogFile {
     /// shorter than any other. A longer record is identified by parsing its corrupted bytes. The
     /// result is trusted only if it has exactly that size.
     fn content(&self, end: LogEnd, payloads: Option<usize>) -> Content {
+        // Whether a payload of this length, with its padding, would have exactly the known size.
         let fits = |length| payloads == Some(record::size(length) - HEAD);
         if fits(0) {
             return Content::Nothing;

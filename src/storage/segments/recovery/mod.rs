@@ -1,17 +1,29 @@
 //! Recovery reads the log when a server starts. It finds where the log begins and ends, and decides
 //! whether what follows the end was never durable, or was durable and is corrupted.
 //!
-//! The header of each file states where the log began when the file was created; the last header
-//! counts. Files before that are left over from an unfinished removal, or kept for their chunks,
-//! and are not read.
+//! The log is a series of files, called *segments*, that consist of records. Each record has a
+//! sequence number, and states up to which number the log had been fsynced when it was written. The
+//! first record of a file is its *header*. Headers also hold the *salt*, a random input to the
+//! checksums of all other records.
 //!
-//! Records are numbered without gaps. Record `n + 1` directly follows record `n`, or is the header
-//! of a later file: a file that is full, or whose end recovery has cut off, is never written to
-//! again. The log ends at the first number that is missing. What follows decides what that means:
+//! **Where the log begins.** Each header states which file was the first that the log needed when
+//! the header was written. The last header counts, and earlier files than the one it names are not
+//! read. They are left over from an unfinished removal, or kept because they hold chunks of a
+//! snapshot. The header also states the log's *base*, the position before the first needed entry.
+//!
+//! The first file that is needed may begin with entries whose predecessors were in a removed file.
+//! For example, the base is 100, but the file begins with entry 120. The file with the entries 101
+//! to 119 can have been removed only because a later record replaced them, and entry 120 with them.
+//! So recovery skips such entries.
+//!
+//! **Where the log ends.** Records are numbered without gaps. Record `n + 1` directly follows
+//! record `n`, or is the header of a later file: a file that is full, or whose end recovery has cut
+//! off, is never written to again. The log ends at the first number that is missing. What follows
+//! decides what that means:
 //!
 //! - If no later record follows or was begun, the log simply ended there. The bytes after it are
-//!   zeros, or the contents of a recycled segment, whose records have lower numbers and other CRC
-//!   seeds.
+//!   zeros, or old records if the disk has reused the file of a removed segment. Those have lower
+//!   numbers, and their checksums are not valid in this file.
 //! - If any later record states that the missing number was fsynced, the log is corrupted, whether
 //!   by a flipped bit, a lost write or a misdirected one.
 //! - Anything else is a *torn tail*, which the disk had not finished writing when the server
@@ -22,12 +34,12 @@
 //! is also corrupted if a file is too short for a header, because files get their name only after
 //! they have their size.
 //!
-//! The first file that is needed may begin with entries whose predecessors were in a removed file.
-//! Later records have replaced all such entries, so recovery skips them.
+//! **Corrupted logs.** A server does not start from a corrupted log, with one exception:
+//! `covered.rs` skips a *hole*, which is a run of lost records, if the snapshot makes up for it.
 //!
-//! A server does not start from a corrupted log, except as `covered.rs` allows. For a salvage,
-//! `tolerant_reader.rs` reads what the disk still returns, `holes.rs` walks past the corruption,
-//! `rescue.rs` decides whether enough is left, and `gaps.rs` replaces lost entries with no-ops.
+//! A *salvage* creates a new cluster from what is left of a log. For that, `tolerant_reader.rs`
+//! reads what the disk still returns, `holes.rs` walks past the corruption, `rescue.rs` decides
+//! whether enough is left, and `gaps.rs` replaces lost entries with no-ops.
 
 mod covered;
 mod gaps;
@@ -98,10 +110,12 @@ pub(super) struct LogFile {
 pub(super) struct RecoveredLog {
     pub(super) vote: Vote,
     pub(super) snapshot: Snapshot,
-    /// The chunks of the snapshot that are in the log.
+    /// The chunks of the snapshot whose bytes are part of log entries, with their locations.
     pub(super) in_log: Vec<ChunkInLog>,
     pub(super) log: MemoryLog,
+    /// Where the entries are on the disk.
     pub(super) extents: Extents,
+    /// Where the large payloads of entries are on the disk, so that a snapshot can refer to them.
     pub(super) payloads: PayloadIndex,
     /// The sequence number of the last record that carries data: a vote, entries or a snapshot.
     pub(super) written: u64,
@@ -232,8 +246,9 @@ impl Headers {
             }
         }
 
-        // Fail unless all unreadable files are before the beginning of the log. The header of such
-        // a file cannot matter, because no header states a beginning later than its own file.
+        // Fail unless all unreadable files are before the beginning of the log. `unreadable` is the
+        // newest of them. If even that one is before the beginning, its header cannot have stated
+        // a later beginning, because no header states a beginning later than its own file.
         if let Some((number, error)) = unreadable
             && beginning.is_none_or(|beginning| beginning.file <= number)
         {
@@ -364,6 +379,7 @@ impl LogFiles {
         {
             return Some((record, LogEnd { at: record.end, next, ..end }));
         }
+        // If a hole that is to be skipped begins here, a placeholder record stands in for it.
         if let Some(passed) = self.pass_hole(end) {
             return Some(passed);
         }
@@ -455,8 +471,11 @@ impl LogFiles {
         self.files[end.place..].iter().find(|file| file.bytes.len() < HEADER_BYTES)
     }
 
-    /// Returns the error for a header that is missing although there is a link to it, either from
-    /// the newest file or from the one in which the log ends.
+    /// Returns the error for a header that is missing although there is a link to it. Two links can
+    /// show such a loss:
+    ///
+    /// - The newest file with a header has a link, so there was a newer header.
+    /// - The file in which the log ends links to a header with the first missing sequence number.
     fn missing_linked_file(&self, end: LogEnd) -> Option<StorageError> {
         let end_file = &self.files[end.place];
         let mut newest = self.files[end.place..].iter().rfind(|file| file.header().is_some());
@@ -568,6 +587,7 @@ impl Replay {
                     segments[current].wants_link = false;
                 }
 
+                // The record may be the placeholder for a hole, which has nothing to decode.
                 if let Some(hole) = files.hole_at(number, record) {
                     self.skip(number, record, hole);
                     return true;
@@ -580,6 +600,8 @@ impl Replay {
             for file in &mut files.files[previous_place..end.place] {
                 file.bytes = Bytes::new();
             }
+            // If snapshots never refer to payloads in the log, the payloads need not stay in
+            // memory. Keep only as many of the latest entries as the cache allows.
             if !options.shares_payloads {
                 self.payloads = PayloadIndex::default();
                 self.log.evict_entries(self.log.last.index, options.cached_bytes);
@@ -610,9 +632,12 @@ impl Replay {
         self.last_written = Some(Index(first.previous().0 + entries.len() as u64));
         if self.is_after_skipped {
             // Corrupted records were skipped, so the earlier entries may not lead up to these.
-            // Start over with these entries. The term before them is unknown.
+            // Start over with these entries. The term before them is unknown, so `Term(0)` is a
+            // placeholder. `drop_covered_entries` later replaces this base with the snapshot's.
             self.restart(MemoryLog::starting_after(Position::new(Term(0), first.previous())));
         }
+        // Skip entries whose predecessors were in a removed file. A later record must replace them,
+        // and so reset `gap`. Otherwise the log is refused.
         self.gap = first > self.log.last.index.next();
         if self.gap {
             return;
@@ -689,7 +714,8 @@ fn recover_skipping(
     payloads.compact(log.base.index);
 
     if torn.is_some() || files.has_remains(end) {
-        // Never overwrite what a crash has left: new records go to a new segment.
+        // Never overwrite what a crash has left. Treat the segment as full, so that new records go
+        // to a new one.
         end.at = end.bytes as usize;
     }
 

@@ -1,17 +1,25 @@
 //! This module decides whether a corrupted log can be salvaged, and recovers what it has not lost.
 //!
-//! A salvage needs the latest vote, the latest snapshot, and the entries after that. A hole (a run
-//! of lost records) may have changed any of the three, which then counts as uncertain until a later
-//! record replaces it. If any of them is still uncertain at the end, the log is refused. What is
-//! recovered here is only copied to a new cluster, and no server starts from it directly.
+//! A *salvage* creates a new cluster from the data of one server. It needs the latest vote, the
+//! latest snapshot, and the entries after that snapshot. A *hole* (a run of lost records) may have
+//! changed any of the three, which then counts as uncertain until a later record replaces it. If
+//! any of them is still uncertain at the end, the log is refused. What is recovered here is only
+//! copied to a new cluster, and no server starts from it directly.
 //!
-//! | what is lost | how that is known | a salvage accepts it |
-//! |---|---|---|
-//! | sync marks, or a header | by their size and place | always |
-//! | a vote | by its size | if a vote or a snapshot follows |
-//! | one record of entries | its lengths and first index fit | if the snapshot covers them |
-//! | a snapshot | it can still be decoded | if a later one follows, with all its entries |
-//! | anything else | | if a snapshot follows, and the entries after it are provably complete |
+//! Whether a hole is acceptable depends on what it held:
+//!
+//! - **A segment's header, or sync marks** (records without a payload). These are recognized by the
+//!   size and the position of the hole. They hold nothing that a salvage needs, so the hole is
+//!   always accepted.
+//! - **A vote**, which is recognized by its size. The hole is accepted if a later vote follows, or
+//!   a snapshot, whose record repeats the vote.
+//! - **One record of entries.** It is recognized if the lengths of its entries add up to the size
+//!   of the hole, and its first index directly follows the entries before the hole. The hole is
+//!   accepted if the snapshot covers those entries.
+//! - **A snapshot**, which is recognized if its corrupted record can still be decoded. The hole is
+//!   accepted if a later snapshot follows, and no entry after that later snapshot is missing.
+//! - **Anything else.** The hole is accepted if a snapshot follows, and the entries after that
+//!   snapshot are provably complete.
 //!
 //! So the log is refused if the corruption reaches its end, or hits the length fields in its last
 //! record of entries. In both cases, further entries may have been there.
@@ -54,7 +62,8 @@ impl<D: Disk> SegmentLog<D> {
             outcome => outcome,
         };
 
-        // If that fails and the caller accepts losses, put no-ops in place of the lost entries.
+        // If that fails, and the caller accepts the loss of log records (`Tolerance::Structure`),
+        // put no-ops in place of the lost entries.
         let (found, lost) = match lossless {
             Err(error @ StorageError::RecordLost { .. }) if tolerance == Tolerance::Structure => {
                 recover_with_gaps(&disk, &identity, options.segment_bytes).ok_or(error)?
@@ -87,13 +96,16 @@ struct Replay {
     tail: Tail,
 }
 
-/// What is known about the last entry.
+/// What is known about the index at which the log ends.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 enum Tail {
     /// The log ends with the last entry of [`Replay::log`].
     #[default]
     Known,
-    /// The last entry has at most this index, or is the last one that a lost snapshot covers.
+    /// A hole has hidden the end, but the last entry has at most this index.
+    ///
+    /// If the hole held a snapshot, that snapshot may instead have replaced the log, and may reach
+    /// further. That does no harm, because a salvage then needs a later snapshot anyway.
     AtMost(Index),
     /// A hole may have held any number of entries.
     Unknown,
@@ -146,6 +158,8 @@ impl Replay {
         if continues || (self.tail == Tail::Known && leaves_no_gap) {
             self.log.truncate(first);
         } else {
+            // The term before these entries is unknown. `Term(0)` is a placeholder that does not
+            // reach the result, because `rescue` takes only the entries from this log.
             self.log = MemoryLog::starting_after(Position::new(Term(0), first.previous()));
         }
         self.log.append(first, entries);
@@ -166,6 +180,8 @@ impl Replay {
             self.snapshot_lost = Some(hole);
         }
 
+        // Work out how far the log may reach after the hole. The first index in a corrupted record
+        // may be wrong, so it is trusted only if it directly follows the entries before the hole.
         self.tail = match (hole.content, max_last_index) {
             (Content::Nothing | Content::Vote, _) => return,
             (Content::Snapshot, Some(last)) => Tail::AtMost(last),
@@ -181,9 +197,11 @@ impl Replay {
     /// of them may be lost.
     fn entries_after(&self, covered: Index) -> Option<Entries> {
         match self.tail {
+            // The known entries begin no later than right after the snapshot, so none is missing.
             Tail::Known if self.log.base.index <= covered => {
                 Some(self.log.read(covered, Index(u64::MAX), u64::MAX))
             }
+            // The snapshot covers every entry that may be lost.
             Tail::AtMost(last) if last <= covered => Some(Entries::default()),
             _ => None,
         }
@@ -266,6 +284,9 @@ pub(super) struct Remains {
 }
 
 impl Remains {
+    /// Converts the remains to the result of an ordinary recovery. A salvage only reads the log,
+    /// and has all its entries in memory. So the fields that serve to write or compact a log, or to
+    /// find entries on the disk, are empty or placeholders.
     pub(super) fn into_recovered(self, corrupted: CorruptedLog) -> RecoveredLog {
         let Self { vote, snapshot, in_log, log, end, torn } = self;
         let LogFiles { files, beginning, salt, .. } = corrupted.files;
