@@ -35,7 +35,8 @@ pub struct Versions {
     /// For each member, the [`VERSION`](crate::Machine::VERSION) of its binary; `None` if the
     /// member does not respond, or does not serve yet.
     pub members: BTreeMap<ServerId, Option<u32>>,
-    /// The members that still run a binary from which another member has already upgraded.
+    /// The members that lag in a rolling upgrade: they still run the binary that another member has
+    /// already replaced.
     outdated: Vec<ServerId>,
     /// The hashes of each member's migrations.
     migrations: BTreeMap<ServerId, Vec<u64>>,
@@ -54,6 +55,7 @@ impl Versions {
             let handle = handle.clone();
             (id, spawn_local(async move { ask(&handle, id, Question::Version).await }))
         };
+        // Versions count from 1, so that is the active version unless a member reports a later one.
         let mut versions = Self {
             in_force: 1,
             members: BTreeMap::new(),
@@ -71,8 +73,9 @@ impl Versions {
         // Collecting the tasks starts them all before the first is awaited.
         for (id, request) in members.map(spawn_request).collect::<Vec<_>>() {
             let supported_version = match request.await.ok()? {
+                // The member has not responded.
                 None => None,
-                // Release 0.1.0 has only version 1.
+                // The member runs release 0.1.0, which has only version 1.
                 Some(Answer::Old(_)) => Some(1),
                 Some(Answer::StateReport(report)) => {
                     versions.in_force = versions.in_force.max(report.in_force);
@@ -147,8 +150,9 @@ impl Versions {
 /// Raises the cluster to `version`, after raising it to the newest edition that all members
 /// support. Call it on the server's thread. Returns `None` if the server stops.
 ///
-/// If a member is rolled back to an older binary after this check, it stops when it reaches the
-/// raise in the log, and logs the reason.
+/// The raise is refused unless every member supports `version`. A member may still be rolled back
+/// to an older binary after it has been asked. It then stops when it reaches the raise in the log,
+/// and logs the reason.
 pub(crate) async fn raise(
     handle: &ReplicaHandle,
     machine: &str,
@@ -189,7 +193,8 @@ pub(crate) async fn raise(
     }
 
     // Raise one version at a time, each with its own log entry. If a migration fails, the cluster
-    // keeps the versions before it.
+    // keeps the versions before it. `repeat` sends the request to the leader, with retries. It also
+    // returns whether an attempt that got no answer may have been applied.
     let client = handle.client_for(machine);
     for next in in_force + 1..=version {
         let missed = match client.repeat(Request::Write(wire::raise(next)), None, TIMEOUT).await {

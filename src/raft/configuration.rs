@@ -19,7 +19,8 @@ use crate::refusal::ChangeRefusal;
 /// A change goes through three configurations. Each is a log entry, which the current leader
 /// appends once the previous one is committed:
 ///
-/// 1. The old voters with a `target`, while the new members catch up as learners.
+/// 1. The old voters, with a `target` that lists the future voters. Meanwhile the new members catch
+///    up as *learners*, which receive the log but do not vote.
 /// 2. The old and the new voters jointly (`C_old,new` in the paper).
 /// 3. The new voters alone (`C_new`).
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
@@ -333,7 +334,7 @@ impl fmt::Display for Configuration {
 }
 
 /// Returns the size of the smallest majority of this many servers. Exactly half is not a majority
-/// (TRAPS 10).
+/// (TRAPS 10 in `docs/traps.md`).
 pub fn majority(servers: usize) -> usize {
     if is_on(Bug::HalfIsAMajority) {
         return servers.div_ceil(2);

@@ -36,9 +36,9 @@ pub struct Position {
     pub index: Index,
 }
 
-/// The sequence number of a leader's heartbeat round. All messages of a round are sent after the
-/// round has begun, so a reply proves that the follower still accepted the leader after that time.
-/// A number is never reused within a term.
+/// The sequence number of a *round*, one broadcast of heartbeats by a leader. All messages of a
+/// round are sent after the round has begun, so a reply proves that the follower still accepted the
+/// leader after that time. A number is never reused within a term.
 #[derive(
     Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize,
 )]

@@ -44,8 +44,8 @@ pub enum Input<'a> {
         /// ([`Timing::lease`]).
         lease: bool,
     },
-    /// The disk has persisted all entries up to `last` that the server asked it to write in `term`
-    /// or earlier. Writes complete in request order, so each report implies all earlier ones.
+    /// A write of log entries has reached the disk. Writes complete in the order in which they were
+    /// requested, so all earlier writes have reached it too.
     Persisted {
         /// The server's term when the write was requested; not the entry's.
         term: Term,
@@ -78,8 +78,8 @@ pub enum Input<'a> {
     /// The state machine has applied all entries up to this index.
     Applied(Index),
     /// A snapshot of this server's own state is durable, so the log is no longer needed up to the
-    /// snapshot's last entry. The node still keeps a tail of the covered entries for slow
-    /// followers.
+    /// snapshot's last entry. The node still keeps the newest of the covered entries, so that slow
+    /// followers can catch up without the snapshot.
     ///
     /// The driver reports the same snapshot again to compact further, for example when it stops
     /// sending earlier snapshots. The log then keeps only the covered entries that a live follower
@@ -142,9 +142,9 @@ pub enum Effect {
         /// The configuration.
         configuration: Arc<Configuration>,
     },
-    /// Record on disk that the server has recovered, and may vote and acknowledge entries again. As
-    /// with [`SaveVote`](Effect::SaveVote), messages that follow may be sent only once that is
-    /// done.
+    /// Record on disk that the server has recovered from the loss of its previous disk, and may
+    /// vote and acknowledge entries again. As with [`SaveVote`](Effect::SaveVote), messages that
+    /// follow may be sent only once that is done.
     SaveRecovered,
     /// Replace the log and the state with the fetched snapshot, as one write. [`Input::Persisted`]
     /// reports it.
@@ -289,10 +289,10 @@ pub enum HandoverReason {
     Priority,
     /// The leader is no longer a voter.
     Removed,
-    /// The leader's disk has written nothing for an election timeout, while the target's has.
+    /// The leader's disk has written nothing for an election timeout, while the successor's has.
     DiskStalled,
-    /// The leader's state machine has applied nothing for an election timeout, while the target's
-    /// has.
+    /// The leader's state machine has applied nothing for an election timeout, while the
+    /// successor's has.
     ApplyStalled,
 }
 

@@ -74,9 +74,9 @@
 //! `match_index` in a `Progress`. Until the leader knows where the logs match, it sends one message
 //! at a time. Then it pipelines messages, up to a window that grows while a quorum replies in time.
 //! A follower that rejects `prev_log` returns the last of its entries that may agree, and the
-//! leader skips to it at once, so the number of attempts is bounded by terms, not by entries.
-//! Heartbeats are ordinary `AppendEntries` without entries, so a lost message is noticed within one
-//! heartbeat.
+//! leader skips to it at once. The number of attempts is thus bounded by the number of conflicting
+//! terms, not by the number of entries. Heartbeats are ordinary `AppendEntries` without entries, so
+//! a lost message is noticed within one heartbeat.
 //!
 //! **Safety (5.4).** Votes go only to candidates whose log is at least as up-to-date (5.4.1),
 //! compared as [`Position`]s. A leader commits an entry by counting replicas only if the entry is
@@ -93,12 +93,13 @@
 //! leader still leads (thesis 6.4). Any server can serve reads; it asks the leader for the index to
 //! wait for.
 //!
-//! A read may also ask for an answer under the leader's lease (thesis 6.4.1, opt-in), which saves
-//! that round. The lease rests on a *promise*: a server that has heard from the leader elects no
-//! other leader for the minimum election timeout, even after a new term or a restart. This is safe
-//! as long as no two servers' clock rates differ by more than 10%. Only an election forced by an
-//! operator may break the promise. A leader elected that way commits nothing until the old leader's
-//! lease has certainly expired.
+//! A read may also ask for an answer under the leader's *lease* (thesis 6.4.1, opt-in), which saves
+//! that round. A lease is a short time in which no other leader can be elected. It rests on a
+//! *promise*: a server that has heard from the leader elects no other leader for the minimum
+//! election timeout, even after a new term or a restart. This is safe as long as no two servers'
+//! clock rates differ by more than 10%. Only an election forced by an operator may break the
+//! promise. A leader elected that way commits nothing until the old leader's lease has certainly
+//! expired.
 //!
 //! **Membership (6, `membership.rs`).** Any set of members can replace any other by joint
 //! consensus. A [`Configuration`] is a log entry and takes effect as soon as it is appended,
@@ -117,9 +118,9 @@
 //! initialized again by mistake. A server whose disk was rolled back to an older copy cannot notice
 //! the rollback itself, so its leader detects it (`rollback.rs`).
 //!
-//! **Snapshots (7, `install.rs`).** Every server compacts its own log and keeps a tail of it. A
-//! follower that needs compacted entries is offered the leader's snapshot with every heartbeat, and
-//! requests the parts that it lacks.
+//! **Snapshots (7, `install.rs`).** Every server compacts its own log, but keeps the newest
+//! entries. A follower that needs compacted entries is offered the leader's snapshot with every
+//! heartbeat, and requests the parts that it lacks.
 //!
 //! **Leadership transfer (thesis 3.10, `handover.rs`).** A leader transfers leadership when an
 //! operator asks for it, when it is removed, to a voter of a higher priority, and when its disk or
@@ -128,7 +129,7 @@
 //! **What is left out.** Servers are not changed one at a time (thesis 4.1), because joint
 //! consensus covers that case. Sessions, which make retried commands harmless (thesis 6.3), are up
 //! to the state machine. No protocol can promise to recover from the loss of a majority of the
-//! disks. If a disk was lost and the leader does not know of it yet, it may begin a membership
+//! disks. A leader that does not know yet that a server has lost its disk may begin a membership
 //! change that cannot complete without that server. The term and the size of each log entry stay in
 //! memory, at 8 bytes an entry; snapshots bound the length of the log.
 

@@ -123,9 +123,13 @@ impl Log {
         self.term_at(position.index) == Some(position.term)
     }
 
-    /// Returns the last entry whose index and term are both at most those of `bound`. Returns the
-    /// zero position if that entry lies before the base. After a log mismatch, this is the last
-    /// entry that may still agree with a log that contains `bound`.
+    /// Returns the last entry that may agree with another log, of which it is only known that it
+    /// contains `bound`. This is used to skip back after a log mismatch.
+    ///
+    /// Terms never decrease, so that is the last entry whose index and term are both at most those
+    /// of `bound`. For example, if entries 1 to 4 have the terms 1, 1, 3, 3, and `bound` is index 4
+    /// in term 2, the result is entry 2. Returns the zero position if the entry lies before the
+    /// base.
     pub(crate) fn last_within(&self, bound: Position) -> Position {
         let index = bound.index.min(self.last().index);
         match self.run_at(index) {
@@ -168,20 +172,25 @@ impl Log {
         Index(after.0 + fitting.max(1))
     }
 
-    /// Returns the index up to which to compact the log in order to keep a tail that ends at `end`.
+    /// Returns the index up to which to compact the log, given a snapshot that ends at `end`.
+    ///
+    /// The entries after that index, up to `end`, are the *tail*, which is kept for slow followers.
     /// The tail is as long as possible, with at most `max_entries` entries and `max_bytes` bytes.
     pub(crate) fn tail_start(&self, end: Index, max_entries: u64, max_bytes: u64) -> Index {
         let base = self.base().index;
         let earliest_by_count = Index(end.0.saturating_sub(max_entries)).max(base);
 
         // The tail after an entry is small enough if the entry's running total of bytes is at least
-        // `min_total`. Find the first such entry.
+        // `min_total`. Find the first such entry. For example, if ten entries have 100 bytes each
+        // and `max_bytes` is 250, then `min_total` is 750. Entry 8 is the first to reach that, so
+        // the tail consists of entries 9 and 10.
         let min_total = self.end_of(end).saturating_sub(max_bytes);
         let totals = &self.ends[self.offset(earliest_by_count)..self.offset(end)];
         if self.end_of(earliest_by_count) >= min_total {
             return earliest_by_count;
         }
         let too_early = totals.partition_point(|total| *total < min_total) as u64;
+        // `totals` begins with the entry after `earliest_by_count`, hence the 1.
         Index(earliest_by_count.0 + 1 + too_early).min(end)
     }
 
@@ -215,6 +224,8 @@ impl Log {
     /// Returns whether `server` was already a learner before a membership change made it a future
     /// voter. Also returns true if the log does not reach back far enough to tell.
     pub(crate) fn was_learner(&self, server: ServerId) -> bool {
+        // A configuration's `target` lists the future voters. Look at the latest configuration
+        // whose target does not have the server.
         let mut latest_first = self.configurations.iter().rev();
         let before_change = latest_first.find(|(_, it)| !it.target().contains(&server));
         before_change.is_none_or(|(_, it)| it.learners().contains(&server))
@@ -265,7 +276,7 @@ impl Log {
     }
 
     /// Drops every entry from `first` on, including any configuration entries. The latest remaining
-    /// configuration then applies again (TRAPS 35).
+    /// configuration then applies again (TRAPS 35 in `docs/traps.md`).
     pub(crate) fn truncate(&mut self, first: Index) {
         self.ends.truncate(self.offset(first.previous()));
         let base = self.base();

@@ -4,7 +4,8 @@
 //!
 //! Figures and sections are those of the Raft paper, and "thesis" is Ongaro's. A *round* is one
 //! numbered broadcast of heartbeats by the leader. An *incarnation* of a server lasts until its
-//! disk is lost.
+//! disk is lost. A leader's *lease* is a short time in which no other leader can be elected, so
+//! that it may answer reads without a round.
 
 use std::fmt;
 

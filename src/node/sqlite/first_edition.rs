@@ -1,7 +1,9 @@
-//! The snapshot format and the schema rules of edition 1, which is how release 0.1.2 runs a SQLite
-//! database. A cluster stays at edition 1 until its edition is raised, and existing logs, snapshots
-//! and backups use it. Nodes of release 0.1.2 and of later releases compare their replies and their
-//! records, so no rule, message or record in this file may change.
+//! The snapshot format and the schema rules of edition 1. An *edition* is the set of rules by which
+//! a SQLite database applies log entries, and edition 1 is that of release 0.1.2.
+//!
+//! A cluster stays at edition 1 until its edition is raised, and existing logs, snapshots and
+//! backups use it. Nodes of release 0.1.2 and of later releases compare their replies and their
+//! snapshot records with each other, so no rule, message or record in this file may change.
 //!
 //! A snapshot of edition 1 is like an SQL dump: each table with its rows, and then the indexes,
 //! views and triggers.
@@ -26,8 +28,10 @@ fn columns_of(db: &Connection, table: &str) -> Result<Vec<String>> {
     let mut select = db.prepare("SELECT name, hidden FROM pragma_table_xinfo(?) ORDER BY cid")?;
     let columns = select.query_map([table], catalog::Column::of)?.collect::<Result<Vec<_>>>()?;
 
-    // `wr` is set for a `WITHOUT ROWID` table. A primary key that has an index of its own is not an
-    // alias for the rowid.
+    // The rowid must be stored separately if both of these hold:
+    // - The table has a rowid. `wr` is set for a `WITHOUT ROWID` table.
+    // - No column is an alias for the rowid. Either the table has no primary key, or that key has
+    //   an index of its own, which an alias never has.
     let needs_rowid: bool = db.query_row(
         "SELECT NOT wr AND (NOT EXISTS (SELECT 1 FROM pragma_table_info(?1) WHERE pk) \
          OR EXISTS (SELECT 1 FROM pragma_index_list(?1) WHERE origin = 'pk')) \
@@ -60,6 +64,8 @@ async fn walk(db: Connection, output: Output) -> Result<()> {
         }
     }
 
+    // On import, inserting the rows above creates counters as a side effect. `RESET_SEQUENCES`
+    // deletes those, to make way for the exported counters.
     if db.prepare("SELECT 1 FROM sqlite_sequence")?.exists([])? {
         output.emit(Record::Sql(RESET_SEQUENCES.to_owned())).await;
         emit_rows(&db, SEQUENCES, &output).await?;
@@ -150,7 +156,9 @@ pub(super) fn sort_schema(db: &Connection) -> Result<()> {
     let last: i64 = db.query_row("SELECT max(rowid) FROM sqlite_schema", [], |row| row.get(0))?;
 
     // Append a sorted copy of the rows, delete the originals, and shift the copy's rowids down so
-    // that they start at 1. Defensive mode would forbid these writes.
+    // that they start at 1. Defensive mode would forbid these writes. `instr` puts tables first,
+    // then indexes, views and triggers. The indexes that SQLite has created by itself have no
+    // `sql`, and precede the other indexes.
     db.set_db_config(SQLITE_DBCONFIG_DEFENSIVE, false)?;
     let sorted = db.execute_batch(&format!(
         "PRAGMA writable_schema = ON;
@@ -172,6 +180,8 @@ pub(super) fn check_schema(db: &Connection) -> Result<Result<(), SqlError>> {
     }
 
     let empty = Connection::open_in_memory()?;
+    // `false` flags the date functions as non-deterministic, so that SQLite refuses to create an
+    // index or a generated column that uses one.
     functions::install(&empty, false)?;
     for Object { kind, name, sql, .. } in catalog::objects(db)? {
         // Reject what edition 1 does not support.

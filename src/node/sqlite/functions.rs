@@ -6,6 +6,9 @@
 //! function on a second connection, where it is not overridden. Other functions whose results could
 //! differ between nodes are replaced by functions that fail.
 //!
+//! A query is not in the log, and runs on one node only. It therefore sees that node's clock, and
+//! gets unpredictable random numbers.
+//!
 //! The algorithm for the random numbers must never change: a node that replays an old entry must
 //! get the same numbers that the other nodes have already stored.
 
@@ -83,6 +86,7 @@ pub(super) fn install(
     let originals = Connection::open_in_memory()?;
     let unknown = unknown_functions(&originals)?;
 
+    // These values are placeholders, until the caller uses `set_entry` or `set_query`.
     let source =
         Source::Entry { edition: Edition::Second, time: Duration::ZERO, seed: 0, drawn: 0 };
     let sources = Arc::new(Mutex::new(Sources { source, has_used_entry: false, originals }));
@@ -182,6 +186,9 @@ fn unknown_functions(originals: &Connection) -> Result<&'static [(String, i32)]>
         return Ok(unknown);
     }
 
+    // Select the scalar functions (type 's') that lack the deterministic flag. Also select
+    // `fts5_source_id` whatever its flags, because it describes one node's SQLite library. Any
+    // negative `narg` means a variable number of arguments, and becomes -1 (`ANY_ARITY`).
     let mut select = originals.prepare(
         "SELECT DISTINCT name, max(narg, -1) FROM pragma_function_list \
          WHERE type = 's' AND (flags & ? = 0 OR name = 'fts5_source_id')",
@@ -221,6 +228,7 @@ impl Sources {
             Source::Entry { seed, drawn, .. } => {
                 self.has_used_entry = true;
                 *drawn += 1;
+                // `mix` is a hash, so the nth number depends only on the seed and on n.
                 mix(mix(*seed, *drawn), 0)
             }
             Source::Query(random) => {
@@ -239,7 +247,8 @@ impl Sources {
         }
     }
 
-    /// Implements one of the [`unknown_functions`]. Only entries of edition 1 may call them.
+    /// Implements one of the [`unknown_functions`]. It fails, except in an entry of edition 1. That
+    /// edition is the set of rules of release 0.1.2, which allows these functions.
     fn call_unknown_function(&self, name: &str, call: &Context<'_>) -> Result<Value> {
         if let Source::Entry { edition: Edition::First, .. } = self.source {
             return self.call_original(name, arguments_of(call));

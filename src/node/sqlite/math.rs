@@ -38,6 +38,7 @@ const UNARY: [(&str, Unary); 20] = [
 ];
 const BINARY: [(&str, Binary); 5] = [
     ("atan2", libm::atan2),
+    // As in SQLite, the result is NULL unless `x` is positive and `base` is greater than 1.
     ("log", |base, x| libm::log(positive(x)) / positive(libm::log(base))),
     ("mod", libm::fmod),
     ("pow", libm::pow),

@@ -1,6 +1,6 @@
-//! Exports and imports the snapshots of a SQLite database in edition 2. Such a snapshot is a copy
-//! of the database file, page by page. So a node that is rebuilt from it has exactly what was
-//! stored, and recomputes nothing.
+//! Exports and imports the snapshots of a SQLite database in edition 2, jangada's current set of
+//! rules for a database. Such a snapshot is a copy of the database file, page by page. So a node
+//! that is rebuilt from it has exactly what was stored, and recomputes nothing.
 //!
 //! The export reads the files directly, so that it needs neither a pause nor a temporary copy.
 //! Meanwhile it holds a read transaction, which keeps SQLite from overwriting the pages that the
@@ -82,7 +82,8 @@ impl Export {
 
     /// Reads the page with this number. Pages are numbered from 1.
     fn read(&mut self, number: u64) -> DiskResult<Record> {
-        // Verify about one page's worth of rows, and all remaining rows with the last page.
+        // Spread the check of the rows over the export, so that no single call takes long. Each
+        // page checks about one page's worth of rows, and the last page checks all that remain.
         let is_last = self.remaining_pages.is_empty();
         self.verify(if is_last { u64::MAX } else { self.page_bytes })?;
 
@@ -123,7 +124,8 @@ impl Iterator for Export {
     }
 }
 
-/// Returns a lower bound for the size of a value in the file.
+/// Returns a lower bound for the size of a value in the file: one byte for its type, plus the
+/// contents of a text or a blob.
 fn least_bytes(value: &Stored) -> u64 {
     1 + match value {
         Stored::Value(Value::Text(text)) => text.len() as u64,

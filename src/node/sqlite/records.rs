@@ -1,4 +1,5 @@
-//! Snapshots and backups contain a database as [`Record`]s. Edition 2 stores [pages](super::pages).
+//! Snapshots and backups contain a database as [`Record`]s. Their form depends on the database's
+//! *edition*, the set of rules by which it applies entries. Edition 2 stores [pages](super::pages).
 //! Edition 1 stores [SQL and rows](super::first_edition), which is also the form in which nodes
 //! [compare](super::contents) their databases.
 

@@ -3,6 +3,11 @@
 //! change or reveal the state of one node's connection or file, because the nodes would then
 //! diverge.
 //!
+//! There are two sets of rules, called *editions*. Edition 1 must behave like release 0.1.2.
+//! Edition 2 has rules of its own for some actions, and uses those of edition 1 for the rest. A
+//! *write* is a statement of a transaction or a migration, which every node executes. A *query*
+//! runs on one node only, so it may read more.
+//!
 //! The rules also record the *footprint* of each statement: what it has done with the schema. After
 //! the statement has run, the `schema_check` module uses the footprint to decide what to check.
 //!
@@ -66,7 +71,8 @@ pub(super) struct Footprint {
     /// Whether the statement may read the [hidden column](text_rules::hidden_column) of an FTS5
     /// table.
     pub(super) may_search: bool,
-    /// Whether the statement may run `quick_check` or `integrity_check`.
+    /// Whether the statement may run `quick_check` or `integrity_check` in a transaction. The
+    /// session sets this if the statement begins with `PRAGMA` or `ALTER`.
     pub(super) may_check_pages: bool,
     /// Whether the statement has begun a `quick_check` or an `integrity_check`.
     pub(super) is_checking_pages: bool,
@@ -86,6 +92,7 @@ pub(super) struct Rules {
     pub(super) access: Access,
     /// The names of the FTS5 tables before the current statement.
     pub(super) search_tables: Vec<String>,
+    /// The footprint of the current statement.
     pub(super) statement: Footprint,
     /// Whether the previous action has updated `sqlite_schema.rootpage`, as only SQLite itself can.
     is_moving_root_page: bool,
@@ -159,7 +166,8 @@ impl Rules {
         let is_query = self.purpose == Purpose::Query;
         let was_moving_root_page = std::mem::take(&mut self.is_moving_root_page);
 
-        // An arm that rejects the action evaluates to the error message. All other arms return.
+        // An arm that rejects the action evaluates to the error message. All other arms return:
+        // `Some` with a decision, or `None` to leave the decision to `in_any_edition`.
         let why = match action {
             // `rootpage` is a page number, so it differs between nodes, and a write must not read
             // it. But when SQLite itself moves a root page, it updates this column and then reads
@@ -175,6 +183,7 @@ impl Rules {
                  or read it in a query"
                     .to_owned()
             }
+            // In edition 2, the rest of the schema table is the same on all nodes.
             Read { table_name, .. } if has(&SCHEMA_TABLES, table_name) => {
                 return Some(Ok(Authorization::Allow));
             }
@@ -212,6 +221,9 @@ impl Rules {
             Pragma { pragma_name, .. } if has(&["table_list"], pragma_name) => {
                 "`PRAGMA table_list` is not replicated: read `sqlite_schema`".to_owned()
             }
+            // A transaction may check the file with a `PRAGMA` statement, or as part of
+            // `ALTER TABLE`. Any other statement has used the pragma as a table-valued function,
+            // as in `SELECT * FROM pragma_quick_check`, which is rejected.
             Pragma { pragma_name, .. }
                 if self.purpose == Purpose::Transaction
                     && has(&["integrity_check", "quick_check"], pragma_name) =>
@@ -291,6 +303,7 @@ fn in_any_edition(action: AuthAction<'_>) -> Result<Access, String> {
         Pragma { pragma_name, .. } if has(&ALLOWED_PRAGMAS, pragma_name) => {
             return Ok(Access::Data);
         }
+        // `user_version` holds the number of migrations that have run. It may be read, but not set.
         Pragma { pragma_name, pragma_value: None } if has(&["user_version"], pragma_name) => {
             return Ok(Access::Data);
         }

@@ -1,6 +1,8 @@
-//! Checks the schema of a SQLite database in edition 2, for problems that the authorizer's
-//! [rules](super::rules) cannot see in a single action. [`check_footprint`] runs after each
-//! statement, because the next statement could already do harm with a bad schema. The slower
+//! Checks the schema of a SQLite database in edition 2, jangada's current set of rules for SQL.
+//!
+//! SQLite's authorizer callback sees one action at a time, such as the creation of a table, so its
+//! [rules](super::rules) miss some problems. Two checks find them. [`check_footprint`] runs after
+//! each statement, because the next statement could already do harm with a bad schema. The slower
 //! [`SchemaCheck`] runs at the end of a transaction or a migration.
 //!
 //! A statement's *footprint* is the authorizer's record of what the statement has done with the
@@ -48,10 +50,11 @@ pub(super) fn check_footprint(
     Ok(())
 }
 
-/// Rejects a table whose columns shadow all three names of the rowid. No query could read the
+/// Rejects a table whose columns have taken all three names of the rowid. No query could read the
 /// rowids of such a table, so nodes could not compare them.
 pub(super) fn check_rowid_has_name(db: &Connection, table: &str) -> Result<(), SqlError> {
     let is_rowid_shadowed = || {
+        // Only an ordinary table needs the check. A virtual table has the `rootpage` 0.
         let sql = "SELECT 1 FROM sqlite_schema \
             WHERE type = 'table' AND rootpage > 0 AND name = ? COLLATE NOCASE";
         Ok(db.prepare(sql)?.exists([table])?
@@ -104,6 +107,7 @@ fn check_shadow_tables(
         catalog::describe(db, "foreign_key_list", table, |it| it.get("table"))
             .map_err(SqlError::of)?;
     if catalog::is_shadow_table(table, search_tables) {
+        // `sql IS NOT NULL` skips the indexes that SQLite has created by itself.
         let sql = "SELECT 1 FROM sqlite_schema \
             WHERE type != 'table' AND sql IS NOT NULL AND tbl_name = ? COLLATE NOCASE";
         if db.prepare(sql).and_then(|mut it| it.exists([table])).map_err(SqlError::of)? {
@@ -154,6 +158,7 @@ fn check_definition(object: &Object, all: &[Object]) -> Result<(), SqlError> {
     match kind {
         Kind::Table => check_dates(name, &[sql]),
         Kind::Index => {
+            // The check creates the index in an empty database, so it must create the table first.
             match all.iter().find(|it| it.kind == Kind::Table && it.name == object.table) {
                 Some(table) => check_dates(name, &[&table.sql, sql]),
                 None => Ok(()),
@@ -178,6 +183,7 @@ fn check_dates(name: &str, definitions: &[&str]) -> Result<(), SqlError> {
                  column"
             )))
         }
+        // Ignore any other error, because the real database has accepted these definitions.
         _ => Ok(()),
     }
 }
@@ -192,6 +198,8 @@ pub(super) fn check_column_names<'a>(names: impl Iterator<Item = &'a str>) -> Re
     }));
     let has_first_four = |stem: &String| (1..=4).all(|it| numbered.contains(&(stem.clone(), it)));
 
+    // A number above 4 can be SQLite's random choice only if `a:1` through `a:4` exist too.
+    // Otherwise the application has chosen the name.
     let random = numbered.iter().find(|(stem, number)| *number > 4 && has_first_four(stem));
     match random.map(|(stem, _)| stem) {
         Some(stem) => Err(SqlError::rejected(format!(

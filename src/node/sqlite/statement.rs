@@ -222,13 +222,14 @@ impl SqlError {
         Self::new(ffi::SQLITE_TOOBIG, "the transaction checks the whole file, so it needs a trial")
     }
 
-    /// Converts an out-of-memory error into the error for SQL that has exceeded its memory
-    /// allowance. Other errors are returned unchanged.
+    /// Converts an out-of-memory error into the error for SQL that has exceeded jangada's limit on
+    /// memory. That limit works by failing SQLite's allocations, so SQLite reports it as a lack of
+    /// memory. Other errors are returned unchanged.
     pub(super) fn blaming_memory(self) -> Self {
         if self.kind() == ErrorCode::OutOfMemory { Self::too_much_memory() } else { self }
     }
 
-    /// Returns whether the SQL has exceeded its memory allowance.
+    /// Returns whether the SQL has exceeded jangada's limit on memory.
     pub(super) fn needs_memory(&self) -> bool {
         *self == Self::too_much_memory()
     }
@@ -271,8 +272,9 @@ impl SqlError {
                 | NoLargeFileSupport
                 | NotADatabase
         );
-        // Only the plain code `SQLITE_CORRUPT` indicates malformed pages. Its extended codes are
-        // about indexes and virtual tables.
+        // Only the plain code `SQLITE_CORRUPT` indicates malformed pages, which may be the fault of
+        // this node's disk. Its extended codes report inconsistent indexes or virtual tables, which
+        // SQL can cause on all nodes alike.
         is_local || code == ffi::SQLITE_CORRUPT
     }
 

@@ -23,8 +23,8 @@ const INSTRUCTIONS_PER_TICK: u64 = 1000;
 pub(super) struct Budget {
     pub(super) instructions: Option<u64>,
     pub(super) deadline: Option<Instant>,
-    /// A lowered limit on the size of a value, in bytes. It bounds the time that one instruction
-    /// can take.
+    /// A size limit for a string or blob, in bytes, to use instead of the normal, higher limit. A
+    /// single instruction cannot be interrupted, so this bounds the time that it can take.
     pub(super) value_bytes: Option<usize>,
 }
 
@@ -83,9 +83,9 @@ impl Supervision {
         }
         let decision = self.rules.authorize(action);
 
-        // An integrity check reads the whole file, and is exempt from the instruction limit. So
-        // reject it in an *untried* transaction, which must be quick because it has had no test run
-        // (*trial*) on one node. Among transactions, only the untried ones have `value_bytes` set.
+        // A transaction must be quick unless it has had a *trial*, a test run on one node. An
+        // integrity check reads the whole file, and is exempt from the instruction limit, so it
+        // needs a trial. Among transactions, `value_bytes` is set only for those without a trial.
         if self.rules.statement.is_checking_pages && self.budget.value_bytes.is_some() {
             self.rejection = Some(SqlError::needs_trial());
         }
@@ -99,7 +99,8 @@ impl Supervision {
         Authorization::Deny
     }
 
-    /// Charges one tick of instructions to the budget. Returns whether the budget is exhausted.
+    /// Charges the instructions of one *tick*, a call of the progress handler, to the budget.
+    /// Returns whether the budget is exhausted.
     fn spend_tick(&mut self) -> bool {
         let Budget { instructions, deadline, .. } = &mut self.budget;
         // An integrity check reports progress by pages, whose number differs between nodes. Its

@@ -1,5 +1,9 @@
-//! These rules check the text of an SQL statement, in edition 2. They cover what SQLite does not
-//! report to the authorizer's [rules](super::rules), or reports in a misleading form.
+//! These rules check the text of an SQL statement. They belong to edition 2, jangada's current set
+//! of rules for SQL.
+//!
+//! Most [rules](super::rules) run in the *authorizer*, a callback to which SQLite reports each
+//! action of a statement. This module covers what SQLite does not report there, or reports in a
+//! misleading form.
 //!
 //! A *write* is a statement of a transaction or a migration, which every node executes.
 //!
@@ -56,6 +60,7 @@ pub(super) fn check_any(sql: &str) -> Result<(), String> {
 
     // The authorizer cannot reject `PRAGMA data_version`, because FTS5 runs it too. The authorizer
     // merely makes it return no result, so the application's use of it must be rejected here.
+    // Outside a `PRAGMA` statement, the pragma is available as the table `pragma_data_version`.
     let is_pragma = first_word.is_some_and(|it| it.is("PRAGMA"));
     let name = if is_pragma { "data_version" } else { "pragma_data_version" };
     if tokens(sql).any(|it| it.names(name)) {
@@ -73,7 +78,9 @@ pub(super) fn check_write(sql: &str, search_tables: &[String]) -> Result<(), Str
         tokens(sql).zip(tokens(sql).skip(1)).any(|(a, b)| a.is(first) && b.is(second))
     };
 
-    // `INTO ... * FROM` may copy a table as a whole.
+    // Reject a statement that names a table with node-specific columns, if it also has a construct
+    // whose reads are not reported: `NATURAL`, `USING (`, or `INTO ... * FROM`, which may copy a
+    // table as a whole.
     let may_hide_columns =
         || has("NATURAL") || has_pair("USING", "(") || (has("INTO") && has_pair("*", "FROM"));
     let is_local = |token: &Token<'_>| token.names_any(LOCAL_TABLES.iter().chain(&SCHEMA_TABLES));
@@ -141,6 +148,8 @@ pub(super) fn without_searches(sql: &str, search_tables: &[String]) -> Option<St
         let is_first_argument = matches!(&all_tokens[..start], [.., function, open]
             if function.is_any(&SEARCH_FUNCTIONS) && open.is("(") && next.is_any(&[",", ")"]));
         let is_passed_to_search = is_first_argument || next.is("MATCH");
+
+        // Copy the SQL up to the column, and write `NULL` instead of the column's name.
         let replaced = all_tokens[start].through(column);
         let overlaps_previous = replaced.start < copied;
         if is_passed_to_search && column.names_any(search_tables) && !overlaps_previous {

@@ -169,6 +169,7 @@ pub(super) fn statements(sql: &str) -> impl Iterator<Item = &str> {
 
 /// Returns whether anything but semicolons follows the first statement.
 pub(super) fn has_several_statements(sql: &str) -> bool {
+    // The first test is a shortcut: without an inner semicolon, there is no need to tokenize.
     sql.trim_end_matches(';').contains(';') && statements(sql).nth(1).is_some()
 }
 

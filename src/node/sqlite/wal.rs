@@ -37,12 +37,16 @@ impl Checkpointer {
             return Ok(());
         }
         let copied_in_background = self.wait()?;
+        // The mode `NOOP` copies nothing, and only reports the size of the WAL and the backlog.
         let (pages, mut backlog) = checkpoint(db, "NOOP")?;
 
-        // Commands keep adding pages while the background thread copies. Start another background
-        // run only if the new backlog is less than half of what the last run has copied, or if
-        // nothing was copied. Otherwise the thread might never catch up, and the WAL would grow
-        // forever, so checkpoint on this thread below, and let the commands wait.
+        // Commands keep adding pages while the background thread copies. If they are too fast, the
+        // thread never catches up, and the WAL grows forever. So each background run must at least
+        // halve the backlog: after a run that has copied 40,000 pages, another starts only if fewer
+        // than 20,000 remain. Otherwise this thread copies them below, and the commands wait.
+        //
+        // The condition is waived if no run has just ended, or if it could copy nothing. Before
+        // SQLite 3.51 there is no mode `NOOP`, and the call above has already copied what it could.
         let is_catching_up = copied_in_background == 0 || backlog < copied_in_background / 2;
         if backlog >= BACKGROUND_PAGES && is_catching_up && has_noop_checkpoint() {
             self.background = spawn_checkpoint(file);
@@ -83,6 +87,7 @@ pub(super) fn uncopied_frames(file: &Path) -> DiskResult<Range<u64>> {
     let (frames, backlog) = checkpoint(&Connection::open(file)?, "NOOP")?;
     // SQLite reports -1 frames if it could not get the checkpoint lock.
     let frames = u64::try_from(frames).map_err(|_| "another program is running a checkpoint")?;
+    // A checkpoint copies the oldest frames first, so the backlog is at the end of the WAL.
     Ok(frames - backlog.unsigned_abs()..frames)
 }
 

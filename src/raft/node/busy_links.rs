@@ -27,12 +27,15 @@ impl Node {
         let Role::Follower(Follower { leader: Some(leader), .. }) = &self.role else {
             return false;
         };
+        // `gone` means that the leader's process is reported to have exited.
         !leader.gone && is_busy(leader.id, self.id)
     }
 
-    /// Returns how long a quorum may take to reply to a heartbeat round before the leader stops
-    /// growing its peers' send windows, which limit the bytes in flight. The windows never grow on
-    /// a link with a longer round trip.
+    /// Returns the time after which a quorum's replies to a heartbeat count as late.
+    ///
+    /// Each peer has a *send window*, which limits the bytes in flight to it. The leader grows the
+    /// windows only while the replies are not late. So they never grow on a link whose round trip
+    /// is longer than this threshold.
     ///
     /// If the driver does not watch the links, the threshold is five times lower, because replies
     /// that are queued behind data could then make the leader step down.
@@ -67,6 +70,7 @@ pub impl Node {
     ) -> Option<Input<'static>> {
         let timing = self.options.timing;
         let is_caused_by_busy_link = match &self.role {
+            // The leader is about to step down, because no quorum has replied in time.
             Role::Leader(leader) if now >= self.check_quorum_deadline(leader) => {
                 let has_busy_link =
                     |peer: &Progress| is_busy(self.id, peer.id) || is_busy(peer.id, self.id);

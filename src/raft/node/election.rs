@@ -7,7 +7,8 @@
 //! - *Pre-vote* (thesis 9.6): before it increments its term, a *pre-candidate* asks whether it
 //!   would win the election.
 //! - *Leader stickiness* (thesis 4.2.3): a server that hears from a leader *promises* to elect no
-//!   other for the minimum election timeout. The leader's read lease relies on that promise.
+//!   other for the minimum election timeout. That gives the leader a *lease*: a time in which it
+//!   may answer reads without asking the other servers.
 //!
 //! A server is *recovering* if its disk was formatted, so that it has forgotten its votes. It
 //! normally neither votes nor campaigns. The exception is the election that *bootstraps* a new
@@ -38,6 +39,8 @@ impl Node {
         }
 
         let why = self.timeout_reason(context.now);
+        // Bootstrapping takes a pre-vote even if that option is off. `None` means that neither an
+        // operator nor a leader has forced this election.
         if self.may_bootstrap() || (self.options.pre_vote && self.may_campaign()) {
             self.become_pre_candidate(None, why, context);
         } else if self.may_campaign() {
@@ -118,7 +121,7 @@ impl Node {
         }
 
         // A granted pre-vote carries the requested term: the candidate would ignore one that
-        // carries this server's own term, which may be older (TRAPS 48).
+        // carries this server's own term, which may be older (TRAPS 48 in `docs/traps.md`).
         let term = if granted && pre_vote { request.term } else { self.current_term };
         // An election forced by an operator overrides the promise. `early` warns the candidate that
         // the previous leader's lease may still be valid.
@@ -135,8 +138,10 @@ impl Node {
         stickiness_refusal: Option<VoteRefusal>,
     ) -> Option<VoteRefusal> {
         if self.recovery.is_some() && !self.may_bootstrap_with(request) {
-            // A candidate that is bootstrapping the cluster ignores `Recovering` refusals. If the
-            // cluster already has entries, reply with `LogBehind`, which it cannot ignore.
+            // A recovering server refuses, but the reason matters. A candidate with an empty log
+            // may be trying to bootstrap the cluster, and then ignores `Recovering` refusals. If
+            // this server has entries, the cluster exists already. So reply with `LogBehind`, which
+            // stops such a candidate.
             let empty = Position::default();
             let is_bootstrapped = request.last_log == empty && self.log.last() > empty;
             return Some(if is_bootstrapped {
@@ -262,11 +267,14 @@ impl Node {
         let Role::PreCandidate(campaign) = &self.role else { return };
         let forced = campaign.forced;
         let is_eligible = if self.may_bootstrap() {
+            // A majority is not enough to bootstrap. Every voter must have granted its pre-vote, or
+            // have been silent until the election timeout.
             self.is_unopposed(campaign, context.now)
         } else {
             self.may_campaign()
         };
         if is_eligible {
+            // If this server is still recovering, the cluster is new, so it has nothing to recover.
             self.end_recovery(context);
             self.become_candidate(forced, RoleChangeReason::PreVotesWon, context);
         }

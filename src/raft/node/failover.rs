@@ -1,7 +1,8 @@
 //! When the leader's process has exited, *fast failover* elects a new leader without waiting for an
 //! election timeout. It is an addition to the Raft paper.
 //!
-//! The followers start an election as soon as the old leader's read lease, if any, has expired. The
+//! The old leader may hold a *lease*, a time in which it answers reads without asking the others.
+//! The followers start an election as soon as that lease, if any, has expired. The
 //! remaining voter with the lowest ID goes first and each further one a little later, to avoid
 //! split votes. A working leader is not deposed, because servers that still hear from it refuse to
 //! vote.
@@ -45,7 +46,8 @@ impl Node {
 
         // The report may be wrong, and the leader may still serve reads under its lease. That lease
         // relies on this server's promise to elect no other leader for the minimum election timeout
-        // after the leader's last message. So with leases, wait until all promises have expired.
+        // after the leader's last message. So with leases, wait until that promise has expired, and
+        // any earlier one, which `self.promise` records.
         let earliest_start = if self.options.leases && self.options.check_quorum {
             self.promise.until.max(leader.heard_at + timing.election_timeout_min)
         } else {
@@ -53,7 +55,8 @@ impl Node {
         };
         let earliest_start = earliest_start.max(context.now);
 
-        // Rank 0 waits an eighth of a heartbeat interval, and each further rank a quarter more.
+        // Stagger the starts: rank 0 waits 1/8 of a heartbeat interval, rank 1 waits 3/8, rank 2
+        // waits 5/8, and so on.
         let own_start = earliest_start + timing.heartbeat.saturating_mul(1 + 2 * rank) / 8;
         follower.election_deadline = follower.election_deadline.min(own_start);
         self.fast_failover_until = earliest_start + timing.election_timeout_min;
@@ -68,9 +71,13 @@ impl Node {
     }
 
     /// Returns how long the current fast failover has been running, or zero if there is none.
-    /// Callers use this as an upper bound on the round trip of a vote request to the other servers.
+    ///
+    /// Callers add this to the short deadlines of a fast failover, so that distant servers have
+    /// time to reply. A pre-vote request has been delivered in that time, so it indicates how slow
+    /// the network is.
     pub(super) fn fast_failover_elapsed(&self, now: Time) -> Duration {
-        // A fast failover lasts for the minimum election timeout, and only its end is stored.
+        // A fast failover lasts for the minimum election timeout, and only its end is stored. So
+        // the elapsed time is that timeout minus the time that is left.
         let left = self.fast_failover_until.since(now);
         if left.is_zero() {
             Duration::ZERO

@@ -10,7 +10,8 @@
 //!    first, so writes stop for less than two round trips.
 //! 3. It accepts no writes and begins no heartbeat *rounds* (numbered broadcasts of heartbeats),
 //!    for at most the minimum election timeout.
-//! 4. If no server has been elected by then, it aborts the transfer and resumes (TRAPS 63).
+//! 4. If no server has been elected by then, it aborts the transfer and resumes (TRAPS 63 in
+//!    `docs/traps.md`).
 //!
 //! Even a failed election deposes the current leader, so a transfer for priority has two more
 //! safeguards. First, the voter must pass a *trial*: a new entry must reach its disk and be
@@ -19,6 +20,10 @@
 //!
 //! A leader can no longer do its work if it was removed, or if its disk or its state machine has
 //! *stalled*: it has had work but made no progress for the maximum election timeout.
+//!
+//! Transfers must respect *leases*. A server that hears from a leader *promises* to elect no other
+//! for the minimum election timeout. A quorum's replies to a round thus give the leader a lease: a
+//! short time in which it may answer reads without asking the others.
 
 use std::time::Duration;
 
@@ -33,8 +38,8 @@ use crate::{
     ServerId, Time, TimeoutNow, Timing,
 };
 
-/// Priority-based transfers are suspended for this many election timeouts after a transfer, a trial
-/// or the previous leader has failed.
+/// The *back-off*: transfers for priority are suspended for this many election timeouts after a
+/// failed transfer, a failed trial, or the failure of the previous leader.
 const PRIORITY_BACKOFF_TIMEOUTS: u32 = 10;
 /// After an aborted transfer, the back-off is at most this many times the normal back-off.
 const MAX_PRIORITY_BACKOFF_FACTOR: u32 = 16;
@@ -97,7 +102,8 @@ impl Node {
         self.eligible_peers(leader, now).filter(|peer| fits(peer)).max_by_key(rank)
     }
 
-    /// The voters that respond and may be elected.
+    /// The voters that respond and may be elected. That excludes a voter of priority 0, and a voter
+    /// that does not count for a quorum because it is recovering from the loss of its disk.
     fn eligible_peers<'a>(
         &'a self,
         leader: &'a Leader,
@@ -218,8 +224,10 @@ impl Node {
         let Role::Follower(follower) = &self.role else { return };
 
         // The message may have been delayed, and the leader may have aborted the transfer since. A
-        // later heartbeat round proves that it has. A follower that has forgotten its leader cannot
-        // compare rounds. It assumes an abort if it may have promised to support another leader.
+        // leader begins no rounds during a transfer, so a later round proves the abort.
+        //
+        // A follower that has forgotten its leader cannot compare rounds. It ignores the message if
+        // it may still be bound by a promise to a leader other than the sender.
         let has_resumed = match &follower.leader {
             Some(leader) => leader.round > request.round,
             None => self.earlier_promise_broken_by(from, context.now).is_some(),
@@ -246,9 +254,11 @@ impl Node {
         }
     }
 
-    /// Whether this server is a pre-candidate because of a `TimeoutNow` that the leader sent in or
-    /// after this heartbeat round. If so, a message from the round does not mean that the leader
-    /// has aborted the transfer.
+    /// Whether this server is asking for pre-votes because of a `TimeoutNow` that the leader sent
+    /// in or after `round`.
+    ///
+    /// A message from the leader normally shows that it has aborted the transfer. If this returns
+    /// true, a message of `round` is merely late, and shows nothing.
     pub(super) fn was_told_to_campaign_after(&self, round: Round) -> bool {
         let Role::PreCandidate(campaign) = &self.role else { return false };
         matches!(campaign.forced, Some(ForcedBy::Leader(latest)) if round <= latest)
@@ -267,7 +277,8 @@ impl Node {
 
         // Update both stall detectors in every round, even while a transfer is in progress.
         let disk_stalled = leader.disk.stalled_for(now, durable, last) > timeout;
-        // Read this before `stalled_for` updates it.
+        // A trial needs the applied index of an earlier round. Read it before `stalled_for`
+        // replaces it with the current index.
         let applied_in_earlier_round = leader.machine.reached;
         let machine_stalled = leader.machine.stalled_for(now, applied, committed) > timeout;
         let backing_off = now < leader.priority_backoff_until;
@@ -286,10 +297,12 @@ impl Node {
             best.filter(|peer| progress(peer) > own).map(|peer| peer.id)
         };
 
-        // A stalled disk justifies a transfer only if the other voters form a quorum without it.
-        // They do if they have committed entries that this disk has not stored. Otherwise a new
-        // leader could probably not commit its first entry, unless it reached voters that this
-        // leader cannot reach. It could then not even serve reads, which this leader still can.
+        // A stalled disk justifies a transfer only if the other voters form a quorum without this
+        // server. The proof of that is a committed entry that this disk has not stored.
+        //
+        // Without such a quorum, a transfer would make things worse. A new leader could not commit
+        // its first entry, unless it reached voters that this leader cannot reach. Until that entry
+        // is committed it could not even serve reads, which this leader still can.
         let others_commit_alone = committed > durable;
         if disk_stalled
             && others_commit_alone
@@ -306,8 +319,8 @@ impl Node {
     }
 
     /// Returns the most suitable voter that satisfies `fits`, if its priority is higher than this
-    /// leader's. Returns `None` before the leader's no-op is committed, and during a membership
-    /// change.
+    /// leader's. Returns `None` before the no-op that began this leader's term is committed, and
+    /// during a membership change.
     fn higher_priority_peer(
         &self,
         now: Time,
@@ -338,6 +351,8 @@ impl Node {
         // and then the voters'. The trial measures one fsync, so it gets half of the timeout.
         let until = context.now + timing.election_timeout_min / 2;
         leader.trial = Some(Trial { entry, applied, until });
+        // Begin the back-off now, so that a failed trial is not repeated in every round. A voter
+        // that passes takes over regardless of the back-off.
         leader.priority_backoff_until = context.now + timing.priority_backoff();
         self.replicate(context);
     }

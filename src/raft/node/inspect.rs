@@ -1,6 +1,8 @@
-//! These methods of [`Node`] expose a server's state. Drivers use them, as do the black box, which
-//! records a server's inputs for replay, and the explorer, which searches all states of a small
-//! cluster.
+//! These methods of [`Node`] expose a server's state. They have three users:
+//!
+//! - the *driver*, which is the code that runs the node;
+//! - the *black box*, which records a server's inputs for replay;
+//! - the *explorer*, which searches all states of a small cluster.
 
 use std::sync::Arc;
 
@@ -45,6 +47,7 @@ impl Node {
     pub fn snapshot_at(&self, index: Index) -> Option<SnapshotMeta> {
         let term = self.log.term_at(index)?;
         let (configured_at, configuration) = self.log.configuration_at(index);
+        // `incoming` lists the voters. Only a server that has not learned the members yet has none.
         let are_members_known = !configuration.incoming().is_empty();
         if !are_members_known {
             return None;
@@ -110,6 +113,7 @@ pub impl Node {
         let last = self.log.last().index;
         let limits = &self.options.limits;
         self.live_peers(now).any(|peer| {
+            // Too many unacknowledged entries matter only if there is more to send.
             let saturated = peer.next_index <= last && peer.is_saturated(&self.log, limits);
             let needs_snapshot = matches!(peer.state, ProgressState::Snapshot { .. });
             is_selected(peer.id) && (saturated || needs_snapshot)
@@ -214,9 +218,9 @@ pub impl Node {
                         }
                     }
                     if peer.caught_up {
-                        // A future voter must reach a goal index within a time limit, repeatedly.
-                        // With a stopped clock it never misses the limit, so once it has caught
-                        // up, its current goal no longer matters.
+                        // `catching_up` holds the index that a future voter must reach next, and
+                        // the start of its time limit. With a stopped clock, a peer that has caught
+                        // up never misses that limit, so the index no longer matters.
                         peer.catching_up = peer.catching_up.map(|_| (Index(0), now));
                     }
                 }

@@ -3,7 +3,8 @@
 //!
 //! The protocol decides who needs a snapshot and when it takes effect; it never looks into the
 //! snapshot. The *driver*, which is the code that runs the node, stores and transfers the data. The
-//! *base* of the log is the last entry that was compacted away.
+//! *base* of the log is the last entry that was compacted away. "TRAPS 8" refers to an entry of
+//! `docs/traps.md`.
 //!
 //! Instead of heartbeats, the leader sends a follower that needs the snapshot *offers*:
 //! `InstallSnapshot` messages without data. The follower requests the parts that it lacks, a few at
@@ -73,8 +74,9 @@ impl Node {
         let Some(peer) = leader.peer_mut(from) else { return };
         peer.heard_at = Some(context.now);
 
-        // The reply also answers a heartbeat round, which helps to confirm this server's
-        // leadership. It does not count if the peer is recovering from the loss of its disk.
+        // Offers take the place of heartbeats, so the reply also answers a *round*, a numbered
+        // broadcast of heartbeats. A quorum's answers confirm that this server still leads. The
+        // reply does not count if the peer is recovering from the loss of its disk.
         let has_answered_new_round = !reply.recovering && peer.on_round_answered(reply.round);
 
         if let ProgressState::Snapshot { last_included, have } = &mut peer.state
@@ -107,10 +109,13 @@ impl Node {
         self.follow(from, install.round, context);
         let last_included = install.last_included;
         if self.has_all_entries_up_to(last_included) {
+            // A snapshot covers only committed entries.
             self.commit_to(last_included.index, context);
             // Nothing was written to disk, so the reply need not wait for an fsync.
             let written = false;
             self.acknowledge_up_to(last_included.index, written, context);
+            // A server that has lost its disk waits for a certain entry to be committed before it
+            // votes again. The new commit index may have reached that entry.
             return self.maybe_end_recovery(context);
         }
         context.effects.push(match install.part {
@@ -208,7 +213,7 @@ impl Node {
     ///
     /// Of the entries that the new snapshot covers, the log keeps these (TRAPS 59):
     ///
-    /// - a short tail;
+    /// - a short *tail* of the newest entries, so that slow followers need no snapshot;
     /// - the entries that follow a snapshot that a peer is still fetching;
     /// - the entries that a peer still needs, if its log has reached the previous snapshot.
     ///
@@ -221,7 +226,9 @@ impl Node {
         let previous_end = self.snapshot.last_included.index;
         self.replace_stale_offers(self.snapshot.last_included, end);
 
-        // The same snapshot was reported again, so drop as much of the log as possible.
+        // The same snapshot was reported again, so drop as much of the log as possible. First give
+        // up the entries that only stuck peers need, and send those peers the snapshot instead. If
+        // that compacts nothing, compact as far as the live peers allow.
         if end == self.snapshot.last_included {
             let base = self.log.base().index;
             self.switch_saturated_peers_to_snapshot(context);

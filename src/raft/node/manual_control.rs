@@ -1,6 +1,9 @@
 //! These methods let a sandbox change the options and the election timer of a running server, so
 //! that a scenario can stage a situation from the paper. They are not [`Input`](crate::Input)s,
 //! because they never happen to a server of a real cluster.
+//!
+//! A *sandbox* is a whole cluster in one process, and a *scenario* is a script that controls it. A
+//! *lease* is a short time in which a leader answers reads without asking the other servers.
 
 use easy_ext::ext;
 

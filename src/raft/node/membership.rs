@@ -20,8 +20,11 @@
 //! expects, and is then refused if the latest configuration is a different one.
 //!
 //! The leader continues sending to a removed server until that server has applied its removal, but
-//! no longer than four election timeouts. Later, pre-vote and leader stickiness keep it from
-//! disrupting the cluster.
+//! no longer than four election timeouts. A server that has missed its removal cannot disrupt the
+//! cluster: it must win a pre-vote before it raises its term, and servers that hear from a leader
+//! refuse their votes.
+//!
+//! "TRAPS 38" refers to an entry of `docs/traps.md`.
 
 use std::sync::Arc;
 
@@ -97,6 +100,8 @@ impl Node {
         }
 
         // Compute the new configuration, and refuse it if the cluster could not work with it.
+        // `was_learner` matters if the change takes a server out of the target again: the server
+        // stays as a learner only if it was one before.
         let wanted = current.with_change(&request.change, |it| self.log.was_learner(it))?;
         if let Change::Add(server) | Change::AddLearner(server) = request.change
             && wanted == **current
@@ -120,8 +125,11 @@ impl Node {
         Ok(if wanted.is_changing() && adds_no_voter { wanted.enter_joint() } else { wanted })
     }
 
-    /// Checks that a majority of the future voters responds, and that one of them may lead. New
-    /// servers are assumed to respond, because they do not vote before they have caught up.
+    /// Checks that a majority of the future voters responds, and that one of them may lead, which
+    /// takes a priority above 0.
+    ///
+    /// A peer that is recovering from the loss of its disk does not count. New servers are assumed
+    /// to respond. That is safe, because they do not become voters before they have caught up.
     fn check_majority(
         &self,
         leader: &Leader,
@@ -240,7 +248,8 @@ impl Node {
         let Role::Leader(leader) = &mut self.role else { return };
         let configured_at = self.log.configured_at();
         let configuration = self.log.configuration();
-        // After `TimeoutNow`, a leader that is transferring leadership must append no more entries.
+        // A leader that has told its successor to start an election (`TimeoutNow`) must append no
+        // more entries, or the successor's log would fall behind.
         if configured_at > self.commit_index || leader.has_sent_timeout_now() {
             return;
         }
@@ -273,8 +282,8 @@ impl Node {
             return self.follow_nobody(RoleChangeReason::Removed, context);
         }
         self.replicate(context);
-        // After the joint configuration, the old voters no longer count. Entries that were waiting
-        // only for them can be committed at once.
+        // If this step has left the joint configuration, the old voters no longer count. Entries
+        // that were waiting only for them can be committed at once.
         self.advance_commit(context);
     }
 

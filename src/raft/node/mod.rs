@@ -1,6 +1,6 @@
 //! A [`Node`] holds the whole state of one Raft server, and [`Node::step`] passes each input to the
-//! module that handles it. The rule on terms (section 5.1) is applied here, before a message
-//! reaches its handler.
+//! module that handles it. Before a message reaches its handler, this module applies the *term
+//! rule* (section 5.1): a server adopts any higher term as a follower, and rejects any lower term.
 //!
 //! The *driver* is the code that owns a node. It feeds the node with inputs, and executes the
 //! effects that the node returns. *Leader stickiness* is the rule that a server which has heard
@@ -134,7 +134,8 @@ impl Node {
         log.append(&persistent.log);
         let durable_index = log.last().index;
 
-        // After a crash, the log may have entries of a later term than the separately saved term.
+        // The term is saved separately from the log, so after a crash the log may have entries of a
+        // later term. Adopt that term. The saved vote belongs to the earlier term, and is dropped.
         let last_log_term = log.last().term;
         let (mut current_term, mut voted_for) = if last_log_term > persistent.current_term {
             (last_log_term, None)
@@ -157,7 +158,8 @@ impl Node {
         }
 
         // Before a restart, this server may have promised a leader to elect no other. It keeps that
-        // promise for the minimum election timeout (see `promise.rs`).
+        // promise for the minimum election timeout (see `promise.rs`). A server in term 0 has never
+        // heard from a leader, so it has promised nothing.
         let election_deadline = now + random_election_timeout(&options.timing, rng);
         let mut may_have_promised = current_term > Term(0);
         if is_on(Bug::RestartEndsPromises) {
@@ -166,6 +168,7 @@ impl Node {
         let promise_duration =
             if may_have_promised { options.timing.election_timeout_min } else { Duration::ZERO };
 
+        // The random ticket lets the leader tell this attempt to recover from earlier ones.
         let recovery = persistent.recovering.then(|| Recovery::new(Ticket(rng.next_u64())));
         Self {
             id,
@@ -179,6 +182,7 @@ impl Node {
             truncated_in: Term(0),
             commit_index,
             applied: snapshot_index,
+            // The server does not remember who got the promise, so it may elect nobody.
             promise: Promise { to: None, until: now + promise_duration },
             fast_failover_until: now,
             latest_time: now,
@@ -254,8 +258,9 @@ impl Node {
         }
 
         // For a vote request, find out whether leader stickiness refuses it, and whether a vote
-        // would break a promise to a leader. Both must be computed before a
-        // higher term makes this server forget its leader.
+        // would break a promise to a leader. The two can differ, because a forced election may
+        // override stickiness. Both must be computed before a higher term makes this server forget
+        // its leader.
         let mut stickiness_refusal = None;
         let mut breaks_promise = false;
         if let Message::RequestVote(request) = &message {
@@ -331,8 +336,9 @@ impl Node {
                 };
                 context.send(from, reply);
             }
-            // The sender is a deposed leader. A reply normally echoes the number of the leader's
-            // latest heartbeat, which confirms its leadership. Round 0 confirms nothing.
+            // The sender is a deposed leader, and only needs to learn the current term. A reply
+            // normally echoes the leader's latest round (the number of its heartbeat), which
+            // confirms its leadership. This one names round 0, which confirms nothing.
             Message::AppendEntries(AppendEntries { prev_log: refused, .. })
             | Message::InstallSnapshot(InstallSnapshot { last_included: refused, .. }) => {
                 let outcome =
@@ -368,8 +374,10 @@ impl Node {
                 None => Refusal::ElectionRunning,
             }),
             Role::PreCandidate(campaign) | Role::Candidate(campaign) => {
-                // Report `NoQuorum` only if a majority has replied neither in this election nor in
-                // the previous one. In the first election, the replies may still be on their way.
+                // Report `NoQuorum` only if two elections in a row, the previous one and this one,
+                // got no replies from a majority. This election alone proves nothing, because its
+                // replies may still be on their way. `heard_before` is `None` in the first
+                // election.
                 let voters = self.log.configuration().voters().len();
                 if let Some(previous_replies) = campaign.heard_before {
                     let most_replies = previous_replies.max(campaign.votes.len());

@@ -36,8 +36,9 @@ pub(crate) struct Progress {
     /// All entries up to this index are on the peer's disk. Starts at 0, and decreases only if the
     /// disk loses some of them.
     pub(crate) match_index: Index,
-    /// The leader's round when `match_index` last increased. A reply to any later round was sent
-    /// after the peer had acknowledged `match_index`, which helps to detect a rolled-back disk.
+    /// The leader's round when `match_index` last increased. This is used to detect a rolled-back
+    /// disk. A reply to a later round was sent after the peer had acknowledged `match_index`. So if
+    /// such a reply shows a shorter log, it is not merely delayed: the peer has lost entries.
     pub(crate) matched_round: Round,
     /// The latest heartbeat round that the peer has replied to.
     pub(crate) round: Round,
@@ -56,7 +57,7 @@ pub(crate) struct Progress {
     /// Set if the peer was removed. Until this time, the leader keeps replicating to it, so that it
     /// learns of its removal.
     pub(crate) removal_notice_until: Option<Time>,
-    /// The payload bytes that may be in flight to the peer.
+    /// The *send window*: the most payload bytes that may be in flight to the peer.
     pub(crate) window: u64,
     pub(crate) state: ProgressState,
 }
@@ -83,7 +84,7 @@ pub(crate) enum QuorumStatus {
 /// How entries are sent to a peer.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub(crate) enum ProgressState {
-    /// The leader does not know where the logs match, and sends one message at a time.
+    /// The leader does not know where the logs match, and sends one message, a *probe*, at a time.
     Probe {
         /// Whether the leader waits for the reply to a probe. If the probe is lost, the next
         /// heartbeat acts as a new probe.
@@ -134,8 +135,8 @@ impl Progress {
     }
 
     /// Assumes that the peer's log equals the leader's until the peer disagrees. Otherwise,
-    /// proposals right after an election would wait a round trip for the reply to the no-op, and
-    /// nothing could be committed in that time.
+    /// a new leader would send only its first entry, the no-op, and wait a round trip for the
+    /// reply. No proposal could be committed in that time.
     pub(crate) fn become_replicate(&mut self) {
         self.state = ProgressState::Replicate { in_flight: VecDeque::new() };
     }
@@ -176,6 +177,8 @@ impl Progress {
         if is_on(Bug::ManyConflictsLivelock) && self.next_index - agreed > 50 {
             return;
         }
+        // While probing, only the rejection of the latest probe is current. While pipelining, the
+        // rejected entry must have been sent, and not yet acknowledged.
         let is_current = match self.state {
             ProgressState::Probe { .. } => prev == self.next_index.previous(),
             ProgressState::Replicate { .. } => prev > self.match_index && prev < self.next_index,
@@ -183,9 +186,10 @@ impl Progress {
         };
         if is_current {
             let next = agreed.max(self.match_index).next();
-            // `next_index` cannot move back if the peer rejects an entry that it has acknowledged,
-            // and may have lost since. Repeating the same probe at once would loop endlessly, so in
-            // that case wait for the next heartbeat.
+            // `next_index` always stays above `match_index`. So it may be unable to move back, if
+            // the peer rejects an entry that it once acknowledged and may have lost since. Sending
+            // the same probe again at once would loop endlessly, so in that case wait for the next
+            // heartbeat.
             self.state = ProgressState::Probe { waiting: next == self.next_index };
             self.next_index = next;
         }
@@ -205,12 +209,16 @@ impl Progress {
     /// in flight before the reply.
     ///
     /// As in TCP's slow start, the leader may send two new bytes for each byte that the reply shows
-    /// to have arrived. A window that is larger than that shrinks, by at most half per reply. It
-    /// thus follows recent arrivals only, because neither disk writes nor old arrivals show how
+    /// to have arrived. For example, if 4 MiB were in flight and 1 MiB has arrived, the window
+    /// becomes 5 MiB. With 3 MiB still in flight, that leaves room for 2 MiB.
+    ///
+    /// If the window was larger already, it shrinks towards that size, by at most half per reply.
+    /// It thus follows recent arrivals only, because neither disk writes nor old arrivals show how
     /// fast the link is now.
     ///
-    /// If `is_quorum_late`, the window drops to its minimum. Heartbeats are queued behind entries,
-    /// so on a slow link a large window would delay them until the leader is deposed.
+    /// `is_quorum_late` says that a round has waited too long for a quorum's replies. The window
+    /// then drops to its minimum. Heartbeats are queued behind entries, so on a slow link a large
+    /// window would delay them until the leader is deposed.
     pub(crate) fn adjust_window(&mut self, in_flight_before: u64, is_quorum_late: bool) {
         let arrived = in_flight_before.saturating_sub(self.bytes_in_flight());
         self.window = if is_quorum_late {
@@ -263,8 +271,11 @@ impl Progress {
         }
     }
 
-    /// Without pipelining, records a message that starts at `next_index` and so supersedes the one
-    /// in flight. Returns `false` if the message would add nothing, and need not be sent.
+    /// Records a message to be sent when pipelining is switched off. Returns `false` if the message
+    /// would add nothing, and need not be sent.
+    ///
+    /// Without pipelining, `next_index` moves only with a reply, and every message starts there. A
+    /// new message therefore repeats the entries of the one in flight, and supersedes it.
     pub(crate) fn supersede_in_flight(&mut self, sent: InFlight) -> bool {
         let is_needed = match &self.state {
             ProgressState::Probe { waiting } => !waiting,
@@ -338,11 +349,14 @@ impl Progress {
             AppendOutcome::Rejected { .. } => None,
         };
         match (reply.recovering, self.quorum_status) {
+            // The peer reports that it is recovering, so it stops counting.
             (true, _) if self.counts_for_quorum() => self.quorum_status = QuorumStatus::Suspended,
-            // The peer has stored its recovery entry, so this reply cannot be from an earlier
-            // incarnation. The entry must also be committed. A peer with a formatted disk keeps
-            // `reply.recovering` set until then, but a peer whose disk was rolled back does not
-            // know that it is recovering. So the leader checks the commit index too.
+            // The recovery is complete once both of these hold:
+            // - The peer has stored its recovery entry. That also proves that this reply is not
+            //   from an earlier incarnation.
+            // - The entry is committed. The leader must check this itself, because a peer whose
+            //   disk was rolled back does not know that it is recovering. Only a peer with a
+            //   formatted disk keeps `reply.recovering` set until the commit.
             (false, QuorumStatus::Recovering { life, entry })
                 if matched >= Some(entry.index) && committed >= entry.index =>
             {

@@ -8,7 +8,7 @@
 //! has no lease. If a follower's timeouts are shortened, it keeps the promise that it made under
 //! the longer ones.
 //!
-//! Promises apply only if the option `check_quorum` is on.
+//! Promises apply only if the option `check_quorum` is on, which enables leader stickiness.
 //!
 //! The promise to the current leader follows from the time when that leader was last heard from. A
 //! `Promise` records only what is left of earlier promises.
@@ -86,9 +86,13 @@ impl Node {
         }
     }
 
-    /// Returns a refusal if leader stickiness makes this server ignore a vote request altogether.
-    /// That is so if another leader relies on this server's promise, and did not tell the candidate
-    /// to start an election. An operator may override this.
+    /// Returns a refusal if leader stickiness makes this server reject a vote request, without even
+    /// adopting its term. The answer depends on who has started the election:
+    ///
+    /// - If the candidate did so by itself, this server's promises apply.
+    /// - If an operator did, the promises are overridden.
+    /// - If a leader did, to transfer its leadership, that leader has released this server from its
+    ///   promise. The release is void if the leader has since aborted the transfer.
     pub(super) fn stickiness_refusal(
         &self,
         candidate: ServerId,
@@ -101,18 +105,17 @@ impl Node {
             return None;
         }
 
-        // In a leadership transfer, the leader releases its followers from their promises. It sends
-        // `TimeoutNow` to the candidate, whose request then names the round of that message.
-        // Extract the round if this server's own leader may have sent it, and decide all other
-        // cases at once.
+        // In a transfer, the leader of term T tells the candidate to start an election. The
+        // candidate's request is for term T + 1, and names the leader's latest round. That round is
+        // meaningful only to a server that is in term T itself. All other cases return here.
         let transfer_round = match request.forced {
             None => return self.promise_broken_by(candidate, now),
             Some(ForcedBy::Operator) => return None,
-            // The transferring leader has a later term than this server. So the leader that got
+            // This server is in a term before T. So the leader that got
             // this server's promise has already been replaced, and its lease does not block the
             // transfer.
             Some(ForcedBy::Leader(_)) if request.term > self.current_term.next() => return None,
-            // This server has already entered the candidate's term, through another message. It
+            // This server has already left term T, because of another message. It
             // then forgot the old leader's rounds and cannot compare them, so treat the request
             // like any other.
             Some(ForcedBy::Leader(_)) if request.term <= self.current_term => {
@@ -129,8 +132,8 @@ impl Node {
             _ => return self.earlier_promise_broken_by(candidate, now),
         };
 
-        // A later round shows that the leader has aborted the transfer and resumed. It may hold a
-        // lease again, so refuse the request.
+        // A leader begins no rounds during a transfer, so a later round shows that it has aborted
+        // the transfer and resumed. It may hold a lease again, so refuse the request.
         let has_resumed = self.options.check_quorum && latest_round > transfer_round;
         has_resumed.then_some(VoteRefusal::LeaderAlive(leader_id))
     }

@@ -1,14 +1,20 @@
 //! Reads are linearizable without being written to the log (ReadIndex: thesis 6.4; section 8). This
 //! module finds the index that a state machine must have applied before it answers a read.
 //!
-//! A read may be answered from index `i` if `i` was at least the cluster's commit index when the
-//! read began. The leader's commit index qualifies once an entry of its own term is committed
-//! (TRAPS 24), provided that it still leads. A quorum's reply to a heartbeat round that began after
-//! the read proves that. A *round* is a numbered heartbeat to all peers, and one round serves all
-//! reads that arrived before it.
+//! A read must see every entry that was committed before the read began. The leader's commit index
+//! covers all those entries, under two conditions:
 //!
-//! A read may instead opt to use the leader's *lease*, which saves the round but relies on clocks.
+//! - The leader has committed an entry of its own term. Until then, its commit index may lag behind
+//!   that of the previous leader (TRAPS 24). Each leader appends a *no-op* for this purpose.
+//! - The leader has not been replaced. To prove that, it begins a *round*, a numbered heartbeat to
+//!   all peers, after the read has arrived, and waits for a quorum's replies. One round serves all
+//!   reads that arrived before it.
+//!
+//! A read may instead opt to use the leader's *lease*, a short time after each round in which no
+//! other leader can be elected. That saves the round, but relies on clocks.
+//!
 //! A follower forwards its reads to the leader. A `Ticket` identifies a read until it is answered.
+//! "TRAPS 24" refers to an entry of `docs/traps.md`.
 
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
@@ -72,6 +78,7 @@ impl Node {
     /// (TRAPS 26).
     fn has_lease(&self, now: Time) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
+        // The lease counts from the start of the latest round that a quorum has replied to.
         let (confirmed_round, began) = leader.confirmed;
         let mut is_lease_allowed =
             leader.handover.is_none() && confirmed_round > leader.last_round_without_lease;
@@ -113,6 +120,7 @@ impl Node {
         }
 
         let (confirmed_round, _) = leader.confirmed;
+        // The latest round began before this read, so only the next one can prove the leadership.
         let mut round = Round(leader.round.0 + 1);
         if is_on(Bug::ReadsWithoutARound) {
             round = confirmed_round;
@@ -120,8 +128,9 @@ impl Node {
         leader.reads.push_back(PendingRead { ticket, from, round });
 
         // Begin the read's round at once if possible. If a round is in progress, `serve_reads`
-        // begins the next round when a quorum has replied. During a leadership transfer, the read
-        // waits until the transfer has succeeded or failed.
+        // begins the next round when a quorum has replied. A leader that has told a successor to
+        // start an election (`TimeoutNow`) begins no rounds, so the read then waits until that
+        // transfer has succeeded or failed.
         let is_round_in_progress = confirmed_round != leader.round;
         if !is_round_in_progress && !leader.has_sent_timeout_now() {
             self.begin_round(context);

@@ -44,8 +44,8 @@ pub struct SqliteMachine<S> {
     page_import: Option<pages::Import>,
     /// The import in progress of a snapshot of edition 1, which consists of SQL and rows.
     row_import: Option<Importer>,
-    /// An in-memory database to which only the migrations were applied. The real database gets its
-    /// schema with the first command, so this database answers the queries until then.
+    /// A connection to an in-memory database, to which only the migrations were applied. The real
+    /// database gets its schema with the first command, so this one answers the queries until then.
     empty: Session,
     file: PathBuf,
     /// The number of migrations that were run.
@@ -100,7 +100,9 @@ impl<S: Schema> SqliteMachine<S> {
 
         self.time = context.time();
 
-        // Hash the log index, the command's position within its entry, the time and the version.
+        // The seed must be the same on all nodes, but differ between steps. So hash the log index,
+        // the command's position within its entry, the time and the version. The version tells
+        // apart the migrations that run for one command.
         let seed_inputs =
             [context.place() as u64, self.time.as_millis() as u64, self.version.into()];
         let seed = seed_inputs.into_iter().fold(context.index(), mix);
@@ -110,6 +112,7 @@ impl<S: Schema> SqliteMachine<S> {
 
     /// Converts the database from edition 1 to edition 2.
     pub(super) fn raise_edition(&mut self) -> DiskResult {
+        // This step uses no random numbers, so its seed does not matter.
         let step =
             Step { work: Work::RaiseEdition, edition: self.edition, time: self.time, seed: 0 };
         self.store_mut()?.perform(step)??;
@@ -118,8 +121,10 @@ impl<S: Schema> SqliteMachine<S> {
     }
 
     /// Raises the database to the active edition, and runs the migrations up to the active version.
-    /// That includes the migrations with which the cluster was bootstrapped, for which `migrate` is
-    /// not called. The inner error is that of a failed migration.
+    /// The inner error is that of a failed migration.
+    ///
+    /// Every command calls this first. The node calls `migrate` only when the version is raised, so
+    /// a new cluster's first command has to run the migrations with which the cluster starts.
     fn catch_up(&mut self, context: &Context<Sqlite<S>>) -> DiskResult<Result<(), SqlError>> {
         // An edition 1 snapshot has no end marker, so its import ends here, before the next write.
         if let Some(importer) = self.row_import.take() {
@@ -170,6 +175,8 @@ impl<S: Schema> DiskMachine for SqliteMachine<S> {
     type Record = Record;
 
     fn open(directory: &Path) -> DiskResult<Self> {
+        // `version`, `edition` and `secret` are placeholders. `open_store` reads the first two from
+        // the file, and the node sets the secret through `draw_secret`.
         let mut machine = Self {
             store: None,
             page_import: None,
@@ -219,8 +226,9 @@ impl<S: Schema> DiskMachine for SqliteMachine<S> {
     }
 
     fn commit(&mut self, checkpoint: &[u8]) -> DiskResult {
-        // A node also commits in the middle of an import. It never reads that checkpoint back, so
-        // it is enough to fsync the pages that have arrived.
+        // `checkpoint` is the node's record of how far it has applied the log. A node also commits
+        // in the middle of an import, but a restart discards an unfinished import. So that
+        // checkpoint is never read back, and it is enough to fsync the pages that have arrived.
         if let Some(import) = &mut self.page_import {
             return Ok(import.sync()?);
         }

@@ -41,6 +41,8 @@ impl<S: Schema> SqliteMachine<S> {
         }
 
         let store = self.store()?;
+        // The store keeps the writes since its last commit in one open SQLite transaction. If an
+        // error has rolled that back, `recover` redoes the writes, so that the query sees them.
         store.recover()?;
         // Reset `changes()` and `last_insert_rowid()`. A query cannot call them directly, but a
         // pragma such as `integrity_check` evaluates the tables' constraints, which can.
@@ -71,10 +73,12 @@ impl<S: Schema> SqliteMachine<S> {
         // SQLite cannot reset its write-ahead log (WAL) while a query is reading from it, so a
         // series of overlapping long queries would let the WAL grow forever. While the WAL is large
         // and not fully checkpointed, admit only one long query at a time. The client retries a
-        // query that is not admitted.
+        // query that is not admitted. Each running long query holds a clone of `readers`, so a
+        // count above 1 means that another one is running.
         let store = self.store()?;
         let must_wait = store.checkpointer.is_behind() && Arc::strong_count(&self.readers) > 1;
 
+        // At version 0, no migration has run on the real database, so it has no schema yet.
         let session = match self.version {
             0 => with_schema(S::MIGRATIONS)?,
             _ => Session::new(store.reader()?)?,
@@ -114,6 +118,7 @@ impl<S: Schema> SqliteMachine<S> {
         };
 
         let budget = Budget { deadline: Some(Instant::now() + limit), ..Budget::default() };
+        // A trial has the same memory limit as a query, `QUERY_BYTES`.
         let reply = self.store()?.attempt(&step, budget, Some(QUERY_BYTES), Effect::RolledBack)?;
         let answer = reply.map(|_| Rows::default());
         separate_local_error(answer.map_err(|mut error| {
@@ -163,14 +168,18 @@ pub(in crate::sqlite) fn with_schema(migrations: &[&str]) -> DiskResult<Session>
     Ok(session)
 }
 
-/// Runs a migration under the rules of edition 2. If those rules reject it, retries it under the
-/// rules of edition 1: a migration that has already run in edition 1 cannot be edited, so it must
-/// remain acceptable. If both attempts fail, the inner error is that of edition 2.
+/// Runs a migration in whichever edition accepts it. An *edition* is a set of rules for applying
+/// SQL: edition 2 is the current one, and edition 1 is that of release 0.1.2.
+///
+/// This tries edition 2 first, and edition 1 if the rules of edition 2 reject the migration. A
+/// migration that has already run in edition 1 cannot be edited, so it must remain acceptable. If
+/// both attempts fail, the inner error is that of edition 2.
 fn migrate_in_either_edition(
     session: &Session,
     sql: &str,
     version: u32,
 ) -> DiskResult<Result<(), SqlError>> {
+    // `own` runs jangada's own SQL, to which the rules do not apply.
     session.own("SAVEPOINT step")?;
     let mut migrated = session.migrate(sql, version, Edition::Second);
     if migrated.as_ref().is_err_and(SqlError::is_rejection) {

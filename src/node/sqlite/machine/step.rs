@@ -1,6 +1,6 @@
 //! A [`Step`] is one atomic change of a SQLite database: a transaction, a migration, or the raise
-//! of the edition. It holds everything on which its effect depends, so running it again gives the
-//! same result.
+//! of the *edition*, which is the set of rules by which the database applies log entries. A step
+//! holds everything on which its effect depends, so running it again gives the same result.
 //!
 //! A client first sends a transaction as *untried*, which limits it to a small amount of work. A
 //! transaction that exceeds that limit needs a *trial*, a test run on one node, before it may use
@@ -64,23 +64,29 @@ impl Step {
         if self.untried().is_some() { SHORT_INSTRUCTIONS } else { WRITE_INSTRUCTIONS }
     }
 
-    /// Returns the lowered limit on the size of a value, if this is an untried transaction. The
-    /// limit leaves room for the parameters of its largest statement.
+    /// Returns the size limit for a string or blob, if this is an untried transaction. Other steps
+    /// have the normal, higher limit.
+    ///
+    /// The client's own parameters must not exceed the limit. It is therefore `SHORT_VALUE_BYTES`
+    /// plus the size of the parameters of the statement that has the most parameter bytes.
     pub(super) fn value_bytes(&self) -> Option<usize> {
         let parameter_bytes = |it: &Statement| it.parameters.iter().map(Value::encoded_bytes).sum();
         let max_parameter_bytes: usize =
             self.untried()?.iter().map(parameter_bytes).max().unwrap_or(0);
         Some(match self.edition {
             Edition::First => SHORT_VALUE_BYTES + max_parameter_bytes,
-            // Round up, because only steps with the same limit can share prepared statements.
+            // Round up, so that similar steps get the same limit. A step with a lower limit than
+            // the previous step cannot reuse that step's prepared statements.
             Edition::Second => (SHORT_VALUE_BYTES + max_parameter_bytes + 1).next_power_of_two(),
         })
     }
 
-    /// Opens the savepoint `step`, after resetting `last_insert_rowid()` and `changes()`.
+    /// Opens the savepoint `step`. It first resets `last_insert_rowid()` and `changes()`, whose
+    /// values from earlier steps would be missing on a node that has restarted.
     pub(super) fn begin(&self, session: &Session) -> rusqlite::Result<()> {
         match self.edition {
-            // Writing row 0 of jangada's own table leaves the rowid at 0 and the changes at 1.
+            // Writing row 0 of jangada's own table sets `last_insert_rowid()` to 0 and `changes()`
+            // to 1. `own` runs SQL without the rules, which forbid applications to use that table.
             Edition::First => session.own("REPLACE INTO _jangada (rowid) VALUES (0)")?,
             Edition::Second => session.reset_counters()?,
         }
@@ -89,6 +95,7 @@ impl Step {
 
     /// Executes the step. If it fails, the caller must roll it back.
     pub(super) fn run(&self, session: &Session, budget: Budget) -> Reply {
+        // Make the SQL date functions and `random()` use this step's time and seed.
         session.sources().set_entry(self.edition, self.time, self.seed);
         match &self.work {
             Work::Transaction(statements) => {
@@ -103,7 +110,8 @@ impl Step {
     }
 }
 
-/// Sorts the schema, and records edition 2 as row 2 of the table `_jangada`.
+/// Converts the database to edition 2, which needs the schema in the same order on all nodes. The
+/// existence of row 2 in the table `_jangada` marks the database as converted.
 fn raise_edition(session: &Session) -> rusqlite::Result<()> {
     first_edition::sort_schema(&session.db)?;
     session.reload()?;

@@ -8,6 +8,9 @@
 //!
 //! Some errors make SQLite roll back the whole transaction, such as an interrupt or `OR ROLLBACK`.
 //! The store therefore remembers the steps since its last commit, and runs them again.
+//!
+//! An *edition* is the set of rules by which steps run. Edition 2 is the current one, and edition 1
+//! must behave exactly like release 0.1.2.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -73,10 +76,12 @@ impl Store {
             db.execute_batch(RESET_SEQUENCES)?;
         }
         db.execute_batch(BEGIN)?;
+        // Replace the built-in `count(*)`, which no limit can interrupt.
         count::install(&db)?;
 
         let session = Session::new(db)?;
         if edition_of(&session.db)? == Edition::Second {
+            // The session learns here which virtual tables and deferred foreign keys exist.
             session.reload()?;
         }
         Ok(Self {
@@ -122,9 +127,10 @@ impl Store {
 
     /// Runs an uncommitted step again, after SQLite has rolled it back.
     fn redo(&self, step: &Step) -> DiskResult {
-        // The step has succeeded once, so it must not fail here. In edition 1, do not apply its
-        // size limit for values: the first run may have passed only because its statement was
-        // cached.
+        // The step has succeeded once, so it must not fail here, and gets no instruction limit. In
+        // edition 1, its lowered size limit for values does not apply either. SQLite checks the
+        // size of a literal only when a prepared statement first runs, so the step may have passed
+        // only because its statement was cached.
         let value_bytes = match step.edition {
             Edition::First => None,
             Edition::Second => step.value_bytes(),
@@ -145,9 +151,12 @@ impl Store {
         let memory = has_memory_limit.then_some(self.transaction_bytes);
 
         // All nodes must agree on whether the step exceeds a limit, but its measured cost depends
-        // on each node's caches: a cached statement counts its instructions from where its last run
-        // ended, and a cached page takes no new memory. So first try the step with half of each
-        // limit. If it fits, it is safely within the full limits on every node.
+        // on each node's caches. A cached statement keeps its instruction counter from its last
+        // run, and a cached page takes no new memory.
+        //
+        // Emptying the caches for every step would be slow. So first try the step with half the
+        // instructions and half the memory. If that is enough, the step is safely within the full
+        // limits on every node.
         let half_memory = memory.map(|bytes| bytes / 2);
         let mut reply = self.attempt(&step, budget(instructions / 2), half_memory, Effect::Kept)?;
         let has_hit_limit = reply
@@ -160,6 +169,7 @@ impl Store {
             match step.edition {
                 Edition::First => self.session.db.flush_prepared_statement_cache(),
                 Edition::Second => {
+                    // Drop the prepared statements and the parsed schema, and then the page cache.
                     self.session.reload()?;
                     self.session.release_pages()?;
                 }
@@ -240,14 +250,17 @@ impl Store {
             return Ok(());
         }
 
-        // Check the file. `quick_check` reports malformed pages first, under the heading that is
-        // matched below.
+        // The error code does not tell which case this is, so check the file. `quick_check(1)`
+        // returns only the first problem. It reports malformed pages before any other problem, and
+        // under the heading that is matched below.
         let reader = self.reader()?;
+        // The schema's expressions may call the SQL functions that jangada replaces. `true` flags
+        // the date functions as deterministic, as on the connection that writes.
         functions::install(&reader, true)?;
         let report = reader.query_row("PRAGMA quick_check(1)", [], |row| row.get::<_, String>(0));
         let report = match report.map_err(SqlError::of) {
-            // After the pages, `quick_check` evaluates the application's expressions, which may
-            // fail.
+            // After the pages, `quick_check` evaluates the application's expressions, such as
+            // `CHECK` constraints. If one of them fails, the pages have passed.
             Err(failure) if failure.is_same_on_all_nodes() => return Ok(()),
             report => report?,
         };
@@ -262,9 +275,9 @@ impl Store {
     pub(super) fn commit(&mut self, checkpoint: &[u8], edition: Edition) -> DiskResult {
         self.recover()?;
         if edition == Edition::Second {
-            // Expiring the statements also resets SQLite's count of violated deferred foreign keys,
-            // so a stale count cannot fail the `COMMIT`. Each step has already passed its own check
-            // of the deferred keys.
+            // SQLite counts the violations of deferred foreign keys, and `COMMIT` fails unless the
+            // count is zero. Each step has already passed its own check of these keys, so any
+            // remaining count is stale. `expire_statements` resets it as a side effect.
             self.session.expire_statements()?;
         }
 

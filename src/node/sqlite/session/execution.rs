@@ -1,6 +1,7 @@
 //! These methods of a [`Session`] check, prepare and execute one statement of the application. They
 //! run under *supervision*: SQLite reports each action of the statement to the rules, which record
-//! it in the statement's *footprint*.
+//! it in the statement's *footprint*. There are two sets of rules, called *editions*. Edition 1
+//! must behave like release 0.1.2, so it skips the checks that only edition 2 has.
 //!
 //! A *search table* is a virtual table of FTS5, SQLite's full-text search. It has a *hidden column*
 //! with the table's own name, as in `WHERE docs MATCH 'x'`. The value of that column differs
@@ -42,9 +43,9 @@ impl Session {
             return fetch(&mut prepared, statement, bytes_left);
         }
 
+        // With `must_change`, the client requires the statement to change an exact number of rows.
         // FTS5 buffers the index updates of earlier statements, and writes them at the next
-        // savepoint. Force that write first, so that `must_change` does not count it as changes of
-        // this statement.
+        // savepoint. Force that write first, so that it is not counted for this statement.
         if statement.required_changes().is_some()
             && self.with_rules(|it| !it.search_tables.is_empty())
         {
@@ -55,10 +56,14 @@ impl Session {
         // Execute the statement, and count the rows that it has changed.
         let total_changes_before = self.db.total_changes();
         let mut result = fetch(&mut prepared, statement, bytes_left)?;
+        // Edition 2 counts changes only for the kinds of statements that write rows. `WITH` can
+        // also begin a `SELECT`, which `readonly` rules out.
         let is_counted =
             edition == Edition::First || (!prepared.readonly() && begins_with(text, &CHANGES_ROWS));
         drop(prepared);
 
+        // `changes()` may still describe an earlier statement, so use it only if the connection's
+        // total has moved.
         let has_changed = is_counted && self.db.total_changes() != total_changes_before;
         if has_changed {
             // For a write to a view, SQLite reports 0 changes. If the statement has a `RETURNING`
@@ -94,13 +99,15 @@ impl Session {
 
         let mut prepared = self.db.prepare(text).map_err(SqlError::of)?;
         self.allow_searches();
+        // Asking for the first row executes the statement. A migration has no use for the result.
         prepared.raw_query().next().map_err(SqlError::of)?;
         drop(prepared);
         self.check_schema_effects()
     }
 
     /// Fails if the text has several statements or a NUL, or begins with the prefix of jangada's
-    /// own statements.
+    /// own statements. With that prefix, it could get such a statement from the cache, and bypass
+    /// the rules.
     fn check_form(&self, text: &str, edition: Edition) -> Result<(), SqlError> {
         if text.starts_with(OWN) || text.contains('\0') {
             return Err(SqlError::rejected(format!("the SQL has a NUL, or begins with {OWN}")));
@@ -124,6 +131,7 @@ impl Session {
         }
 
         let probe = self.with_rules(|rules| {
+            // Only these statements may run an integrity check. `ALTER TABLE` runs one internally.
             rules.statement.may_check_pages = begins_with(text, &["ALTER", "PRAGMA"]);
             self.passed_texts
                 .borrow_mut()
@@ -142,8 +150,11 @@ impl Session {
         Ok(())
     }
 
-    /// Allows reads of an FTS5 table's hidden column for the rest of this statement. Once the
-    /// application's SQL is checked or prepared, only searches and FTS5's own statements read it.
+    /// Allows reads of an FTS5 table's hidden column for the rest of this statement.
+    ///
+    /// For a write, call this only once the statement or its probe is prepared. The rules have then
+    /// seen the application's reads. Any later read comes from a search, or from the statements
+    /// that FTS5 prepares for itself.
     fn allow_searches(&self) {
         self.with_rules(|it| it.statement.may_search = true);
     }
@@ -164,6 +175,7 @@ impl Session {
         };
         let prepared = match self.db.prepare_cached(&key) {
             Ok(prepared) => prepared,
+            // The text has only white space, comments and semicolons.
             Err(_) if tokens(text).all(|it| it.is(";")) => return Err(SqlError::empty()),
             Err(error) => return Err(SqlError::of(error)),
         };

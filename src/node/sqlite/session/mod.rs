@@ -2,13 +2,23 @@
 //! [supervision](super::supervision), with deterministic [`functions`].
 //!
 //! The effect of a transaction must depend only on its log entry and on the stored database. But a
-//! connection has state of its own, which differs between nodes. This table lists all such state
-//! that SQLite documents, and why it has no effect in edition 2. It uses these terms:
+//! connection has state of its own, which differs between nodes. For example, a node that has just
+//! restarted has empty caches. The session keeps that state from having any effect.
 //!
+//! This file uses these terms:
+//!
+//! - A *transaction* is a list of the application's statements. Many of them run inside one SQLite
+//!   transaction, the *open transaction*, which the node commits about once a second.
+//! - The *rules* decide which SQL is rejected, and an *edition* is a set of rules. Edition 1 must
+//!   behave like release 0.1.2, so most of the precautions here apply only to edition 2.
+//! - A *deferred key* is a foreign key that SQLite checks only at `COMMIT`. Until then, the
+//!   connection keeps a count of the violations.
 //! - A *budget* limits the SQLite VM instructions or the time that SQL may take.
 //! - The *limit on values* is SQLite's maximum size of a string or blob. A budget can lower it.
 //! - *FTS5* is SQLite's full-text search, the only kind of virtual table that is allowed. Its
 //!   *pending terms* are index updates that it has buffered in memory.
+//!
+//! The table lists all connection state that SQLite documents, and how edition 2 treats it.
 //!
 //! | state | treatment |
 //! |---|---|
@@ -65,9 +75,11 @@ pub(super) struct Session {
     sources: Arc<Mutex<Sources>>,
     supervisor: Supervisor,
     schema_check: RefCell<SchemaCheck>,
+    /// The recent statements whose text has passed the `text_rules`, and needs no second check.
     passed_texts: RefCell<text_rules::Passed>,
     /// The highest limit on values under which a cached statement of a transaction may have run. A
-    /// transaction with a lower limit must not reuse the cached statements.
+    /// transaction with a lower limit must not reuse the cached statements. The value 0 means that
+    /// no such statement is cached.
     cached_value_bytes: Cell<usize>,
     /// The SQL comment with which the cache keys of transactions' statements begin. Changing it
     /// invalidates those statements, and keeps all others in the cache.
@@ -118,8 +130,8 @@ impl Session {
     /// Makes SQLite prepare every statement again, and resets its count of violated deferred keys.
     pub(super) fn expire_statements(&self) -> rusqlite::Result<()> {
         self.cached_value_bytes.set(0);
-        // The setting is already off. The pragma runs only for its side effects, which are these
-        // two.
+        // The setting is already off. The pragma runs only because, as side effects, it expires the
+        // statements and resets the count.
         self.db.execute_batch("PRAGMA defer_foreign_keys = OFF")
     }
 
@@ -131,10 +143,12 @@ impl Session {
         self.cache_prefix.replace(format!("{OWN}/*{generation:016x}*/"));
         self.cached_value_bytes.set(0);
 
-        // The new prefix is not enough in two cases. FTS5 has a statement cache of its own, which
-        // the prefix does not affect. And a deferred foreign key may have left a count of
-        // violations behind, even if a schema change in the open transaction has since dropped the
-        // key.
+        // The new prefix hides the cached statements from later transactions. That is not enough in
+        // these cases:
+        // - There is an FTS5 table. FTS5 has a statement cache of its own, without the prefix.
+        // - There may be a deferred key, which may have left a count of violations behind.
+        // - The schema was reloaded in the open transaction, so it may have changed. A deferred key
+        //   may have left a count behind before it was dropped.
         if self.has_virtual_tables() || self.may_defer_keys.get() || self.has_reloaded.get() {
             self.expire_statements()?;
         }
@@ -167,6 +181,7 @@ impl Session {
     pub(super) fn reload(&self) -> rusqlite::Result<()> {
         self.has_reloaded.set(true);
         self.db.flush_prepared_statement_cache();
+        // `RESET` makes SQLite parse the schema again.
         self.db.execute_batch("PRAGMA writable_schema = RESET")?;
         self.may_defer_keys.set(deferred::may_be_in_schema(&self.db)?);
         self.virtual_tables.replace(catalog::virtual_tables(&self.db)?);
@@ -320,7 +335,8 @@ impl Session {
         let supervision = lock(&self.supervisor).take().expect("invariant: it was set above");
         set_value_limit(i32::MAX)?;
 
-        // Do not cache a statement that uses the schema: the rules would not see its actions again.
+        // Do not keep a statement that reads or changes the schema in the cache. The rules see a
+        // statement only while it is prepared, so they would miss that access on its next run.
         let access = supervision.rules.access;
         if access != Access::Data {
             self.db.flush_prepared_statement_cache();
