@@ -111,13 +111,11 @@ impl Node {
         let transfer_round = match request.forced {
             None => return self.promise_broken_by(candidate, now),
             Some(ForcedBy::Operator) => return None,
-            // This server is in a term before T. So the leader that got
-            // this server's promise has already been replaced, and its lease does not block the
-            // transfer.
+            // This server is in a term before T. So the leader that got this server's promise has
+            // already been replaced, and its lease does not block the transfer.
             Some(ForcedBy::Leader(_)) if request.term > self.current_term.next() => return None,
-            // This server has already left term T, because of another message. It
-            // then forgot the old leader's rounds and cannot compare them, so treat the request
-            // like any other.
+            // This server has already left term T, because of another message. It then forgot the
+            // old leader's rounds and cannot compare them, so treat the request like any other.
             Some(ForcedBy::Leader(_)) if request.term <= self.current_term => {
                 return self.promise_broken_by(candidate, now);
             }
