@@ -100,8 +100,10 @@ impl Snapshots {
     ///
     /// Returns `None` if these writes have made no further snapshot durable. Otherwise returns how
     /// many snapshots have become durable in total, and the snapshots that are no longer retained.
-    /// A chunk whose generation is below that total is needed only if it is
-    /// [`referenced`](Self::referenced).
+    ///
+    /// A chunk's *generation* is the number of snapshots that had been saved when it was stored. If
+    /// that is below the total, the snapshot for which the chunk was stored is durable, so the
+    /// chunk is needed only if it is [`referenced`](Self::referenced).
     pub(super) fn mark_durable(&mut self, durable: WriteId) -> Option<(u64, Vec<Snapshot>)> {
         let kept_durable = self.kept.partition_point(|(write, _)| *write <= durable);
         let kept_pending = self.kept.len() - kept_durable;

@@ -47,6 +47,9 @@ struct StatusCells {
     /// expire old files) as of that entry.
     expiring: RefCell<(Term, BTreeSet<String>)>,
     machine_home: OnceCell<MachineHome>,
+    /// The *gate* protects a node from a changed program that applies entries differently. It
+    /// keeps clients away until the state is verified. During a rolling upgrade, it also holds
+    /// replies back, and decides which server counts as wrong if two states differ.
     gate: OnceCell<Arc<dyn Gate>>,
     /// `Some` if the state machine pauses for each snapshot, so that the servers should stagger
     /// their snapshots. The value says whether snapshots may also become rarer as the state grows.
@@ -138,7 +141,8 @@ impl SharedStatus {
 
     /// Returns whether this server counts as wrong if its state differs from that of `leader`, even
     /// if a majority shares its state. That can be so during a rolling upgrade, while `leader`
-    /// still runs the previous program.
+    /// still runs the previous program: that program is the reference, however many servers run
+    /// the new one.
     pub(crate) fn yields_to(&self, leader: ServerId) -> bool {
         self.0.gate.get().is_some_and(|gate| gate.yields_to(leader))
     }

@@ -3,6 +3,9 @@
 //!
 //! `self.repairs.lost` holds the chunks that the server is still searching for. A chunk counts as
 //! *corrupted* once such a search has ended without finding a copy.
+//!
+//! The archiver's *lookup* of a chunk is one step of the server's search. The server may end its
+//! search while the lookup still runs, and then stores the chunk if it arrives later.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +17,7 @@ use tokio::sync::mpsc;
 
 use crate::server::Server;
 
-/// How long a read waits for the archive. The search goes on afterwards, and may still succeed.
+/// How long a read waits for the archive. The lookup goes on afterwards, and may still succeed.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Connects the server to an archive, which searches for each chunk ID that is sent into the
@@ -23,24 +26,25 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 #[rtype(result = "()")]
 pub(crate) struct UseArchive(pub(crate) mpsc::Sender<ChunkId>);
 
-/// The result of a search in the archive: the bytes of the chunk, or none if it is not there.
+/// The result of a lookup in the archive: the bytes of the chunk, or none if it is not there.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct ArchivedChunk(pub(crate) ChunkId, pub(crate) Option<Bytes>);
 
-/// The searches that the archive has not finished.
+/// The lookups that the archiver has not finished.
 #[derive(Default)]
 pub(super) struct ArchiveSearches {
     /// The channel to the archiver; `None` if the server has no archive.
     requests: Option<mpsc::Sender<ChunkId>>,
-    /// When each search began. The capacity of the channel limits their number.
+    /// When each lookup began. The capacity of the channel limits their number.
     began: BTreeMap<ChunkId, Time>,
 }
 
 impl Server {
     /// Asks the archive to search for a chunk. Returns whether a response can be expected.
     pub(in crate::server) fn ask_archive(&mut self, chunk: ChunkId) -> bool {
-        // Only the file store, which can continue without a chunk, uses the archive for repairs.
+        // Only the file store uses the archive for repairs. Unlike other state machines, it can
+        // keep running without a chunk of a file's content.
         if !self.tolerates_loss() {
             return false;
         }
@@ -107,7 +111,8 @@ impl Handler<ArchivedChunk> for Server {
         if let Some(bytes) = bytes {
             self.store_found(bytes);
         }
-        // If the search is still waiting, the archive had no copy, and the search ends.
+        // Storing the chunk ends the server's search for it. If the search is still open and waits
+        // for the archive, the lookup has found no copy, so the search ends without one.
         // `end_search` first checks whether an upload has repaired the chunk meanwhile.
         if self.repairs.lost.get(&chunk).is_some_and(|lost| lost.awaits_archive) {
             self.end_search(chunk);
