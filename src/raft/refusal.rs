@@ -87,7 +87,7 @@ pub enum ChangeRefusal {
     /// Only the leader changes the membership.
     #[error("{0}")]
     NotLeader(Refusal),
-    /// The previous change is not committed yet (TRAPS 44).
+    /// The previous change is not committed yet (TRAPS 44 in `docs/traps.md`).
     #[error("another membership change is in progress; wait until it is complete")]
     UnderWay,
     /// The leader has not committed an entry of its own term yet (TRAPS 31).

@@ -180,7 +180,7 @@ impl Node {
 fn clamp_leader_timers(leader: &mut Leader, now: Time, timing: &Timing) {
     leader.heartbeat_due = now;
     // The leader no longer knows how long ago a round began, so the rounds so far give
-    // it no lease (TRAPS 25).
+    // it no lease (TRAPS 25 in `docs/traps.md`).
     leader.last_round_without_lease = leader.round;
     leader.elected_at = now.min(leader.elected_at);
     leader.priority_backoff_until = now.min(leader.priority_backoff_until);
