@@ -35,7 +35,7 @@ pub(super) fn is_before_bootstrap(answer: &Answer) -> bool {
 impl Client {
     /// Returns a clone that accepts only responses with this bootstrap ID, and otherwise fails with
     /// `other_cluster`. Use it to resume a watch from a log index that was saved together with its
-    /// [bootstrap ID](crate::Watch::bootstrap).
+    /// [bootstrap ID](crate::Watch::founding).
     pub fn of_founding(&self, founding: Uuid) -> Self {
         Self { founding: Some(Arc::new(Some(founding).into())), ..self.clone() }
     }
