@@ -163,14 +163,20 @@ enum Event {
 
 /// Hands each event to the server, and answers with what that has done.
 pub fn run() -> io::Result<()> {
-    let (mut server, mut service, mut has_service) = (Server::default(), Service::default(), false);
-    let (mut told_log, mut told_snapshot) = (Vec::new(), Snapshot::default());
+    let mut server = Server::default();
+    let mut service = Service::default();
+    let mut has_service = false;
+    let mut told_log = Vec::new();
+    let mut told_snapshot = Snapshot::default();
+
     for line in io::stdin().lines() {
         match serde_json::from_str(&line?)? {
             Event::Start { id, peers, saved, service: is_wanted } => {
                 server = Server { id, peers, ..Server::default() };
-                (service, has_service) = (Service::default(), is_wanted == Some(true));
-                (told_log, told_snapshot) = (Vec::new(), Snapshot::default());
+                service = Service::default();
+                has_service = is_wanted == Some(true);
+                told_log = Vec::new();
+                told_snapshot = Snapshot::default();
                 if let Some(saved) = saved {
                     server.restore(saved);
                 }

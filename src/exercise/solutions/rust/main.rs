@@ -362,7 +362,8 @@ impl Server {
     /// other peers here.
     fn track_follower(&mut self, peer: ServerId, reply: &AppendEntriesReply) {
         // >>> replication
-        let (next, matched) = (self.next_index[&peer], self.match_index[&peer]);
+        let next = self.next_index[&peer];
+        let matched = self.match_index[&peer];
         if reply.success {
             let matched = matched.max(reply.match_index);
             self.match_index.insert(peer, matched);
@@ -423,9 +424,12 @@ impl Server {
     /// one of them.
     fn persist(&mut self) {
         // >>> persistence
-        let (current_term, voted_for) = (self.current_term, self.voted_for);
-        let (log, snapshot) = (self.log.clone(), self.snapshot.clone());
-        self.lab.save(Saved { current_term, voted_for, log, snapshot });
+        self.lab.save(Saved {
+            current_term: self.current_term,
+            voted_for: self.voted_for,
+            log: self.log.clone(),
+            snapshot: self.snapshot.clone(),
+        });
         // <<< // Your code goes here.
     }
 
