@@ -43,6 +43,7 @@ check_simulation() {
     as_test "traces" traces_agree || failed=1
     as_test "digests" digests_agree --seeds 0..16 --minutes 0.1 || failed=1
     as_test "seeds" "${sim[@]}" --seeds 0..100 || failed=1
+    as_test "the server of a stale backup loses its data directory" "${sim[@]}" --seeds 96305658 || failed=1
     as_test "seeds of $day" "${sim[@]}" --seeds "${day}0000..${day}0300" || failed=1
     for profile in calm network process disk clock operator; do
         as_test "profile $profile" "${sim[@]}" --seeds 0..50 --profile "$profile" || failed=1
@@ -73,6 +74,7 @@ check_whole() {
     as_test "a server joins a salvaged cluster without files" "${sim[@]}" --seeds 177 --steps 7,13 || failed=1
     as_test "only servers that have run join are left" "${sim[@]}" --seeds 17 --steps 19 || failed=1
     as_test "a new cluster has inherited a revoked token" "${sim[@]}" --seeds 194 --steps 20 || failed=1
+    as_test "the server of a stale backup loses its data directory" "${sim[@]}" --seeds 96305658 || failed=1
     as_test "seeds of $day" "${sim[@]}" --seeds "${day}0000..${day}0040" || failed=1
     return "$failed"
 }

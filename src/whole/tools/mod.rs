@@ -105,11 +105,11 @@ impl<'a> Run<'a> {
         let is_explained = match error {
             Error::Refused(refusal) if EXPECTED_REFUSALS.contains(&&*refusal.code) => true,
             // A backup with stale reads uses a single server, and must start over if that server
-            // loses its disk.
+            // loses its disk or its data directory.
             Error::Refused(refusal) if refusal.code == "other_cluster" => {
-                !self.is_healed
-                    && self.command.contains("Stale")
-                    && self.cluster.has_happened("disks lost")
+                let has_lost_data = self.cluster.has_happened("disks lost")
+                    || self.cluster.has_happened("data directories deleted");
+                !self.is_healed && self.command.contains("Stale") && has_lost_data
             }
             // Timeouts, overload and outages are acceptable only until the cluster has healed.
             Error::Refused(refusal) => {
