@@ -104,7 +104,7 @@ fn compare(cli: &Cli) -> Result<(), String> {
         match study.carry_out(|line| measure(folder, line)) {
             Ok(done) => {
                 print!("{}", done.markdown());
-                for all in all.as_array_mut() {
+                if let Some(all) = all.as_array_mut() {
                     all.extend(done.objects.clone());
                 }
             }
