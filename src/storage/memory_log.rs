@@ -61,14 +61,17 @@ impl MemoryLog {
         if entries.is_empty() {
             return;
         }
-        for entry in entries.iter() {
+
+        // Every entry passes here. `for_each` runs over the nested slices faster than `for` does.
+        entries.iter().for_each(|entry| {
             self.last.index = self.last.index.next();
             self.bytes += entry.bytes();
             if entry.term != self.last.term {
                 self.last.term = entry.term;
                 self.terms.push_back(self.last);
             }
-        }
+        });
+
         self.runs.push_back((first, entries));
         self.unpacked += 1;
         if self.unpacked == 2 * UNPACKED_RUNS {

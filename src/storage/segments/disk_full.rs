@@ -114,7 +114,9 @@ impl<D: Disk> SegmentLog<D> {
 
     /// Returns when to try to replenish the reserve, or `None` if no part of a reserve was used.
     pub(super) fn probe(&self) -> Option<Time> {
-        if self.reserve() == Reserve::Spent { self.probe } else { None }
+        // The server calls this in every turn, so ask the disk only if a probe is scheduled.
+        let due_at = self.probe?;
+        (self.reserve() == Reserve::Spent).then_some(due_at)
     }
 
     /// Returns whether the log's queued records may be written to short files, and so use the
