@@ -27,6 +27,7 @@ impl Server {
         let is_link_busy = sender.is_some_and(|peer| self.is_receiving(peer));
         let Some(fetching) = &mut self.snapshots.fetching else { return };
         let local_now = self.local.at(now);
+        fetching.fetch.note_sender(sender, local_now);
         if is_link_busy {
             fetching.fetch.note_busy_link(local_now);
         }

@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_raft::{ChunkId, Fetched, Position, SnapshotMeta, SnapshotPart, Time};
+use jangada_raft::{ChunkId, Fetched, Position, ServerId, SnapshotMeta, SnapshotPart, Time};
 use jangada_storage::internal::{is_list, matches_id};
 use jangada_storage::{ChunkWrite, Snapshot, Storage};
 use serde::{Deserialize, Serialize};
@@ -107,6 +107,10 @@ pub(crate) struct SnapshotDownload {
     progress_at: Option<Time>,
     /// When data from the sender was last seen arriving. Retry timeouts count from then.
     last_traffic_at: Time,
+    /// The server that receives the requests; `None` while no leader is known.
+    sender: Option<ServerId>,
+    /// When `sender` last changed. Earlier requests went to another server, or were dropped.
+    sender_changed_at: Time,
 }
 
 impl SnapshotDownload {
@@ -136,6 +140,14 @@ impl SnapshotDownload {
         self.requested.contains_key(part)
     }
 
+    /// Records which server receives the requests from now on.
+    pub(crate) fn note_sender(&mut self, sender: Option<ServerId>, now: Time) {
+        if sender != self.sender {
+            self.sender = sender;
+            self.sender_changed_at = now;
+        }
+    }
+
     /// Records that data from the sender is arriving, which restarts the retry timeouts. This has
     /// no effect once no part has arrived for `BUSY_TIMEOUT`.
     pub(crate) fn note_busy_link(&mut self, now: Time) {
@@ -156,7 +168,15 @@ impl SnapshotDownload {
 
         // Repeat the overdue requests, and double the timeout if there are any.
         for (position, (part, requested_at)) in self.requested.iter_mut().enumerate() {
-            let waited = now.since(self.last_traffic_at.max(*requested_at));
+            // Data from the sender can be the response only to a request that was sent to it.
+            let may_be_arriving = *requested_at >= self.sender_changed_at;
+            let waiting_since = if may_be_arriving {
+                self.last_traffic_at.max(*requested_at)
+            } else {
+                *requested_at
+            };
+
+            let waited = now.since(waiting_since);
             let is_overdue = waited >= retry_after;
             if is_overdue {
                 self.retry_after = (retry_after * 2).min(MAX_RETRY_AFTER);

@@ -208,6 +208,21 @@ fn part_is_not_requested_again_while_data_arrives_unless_that_never_ends() {
 }
 
 #[test]
+fn request_from_before_an_election_is_repeated_although_data_arrives() {
+    let mut follower = Follower::new(&snapshot(1), DiskKind::Memory);
+    follower.fetch.note_sender(None, ms(0));
+    follower.next_requests(ms(0), true);
+
+    follower.fetch.note_sender(Some(ServerId(2)), ms(100));
+    follower.note_busy_link(ms(100));
+    assert_eq!(follower.next_requests(ms(100), true), [SnapshotPart::List(0)]);
+
+    // The new leader has this request, so its data may be the response.
+    follower.note_busy_link(ms(1000));
+    assert_eq!(follower.next_requests(ms(1000), true), []);
+}
+
+#[test]
 fn window_follows_the_shortest_round_trip() {
     let all = snapshot(100);
     let list = encode_page(&all, 0).unwrap();
