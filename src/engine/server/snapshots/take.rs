@@ -124,7 +124,7 @@ impl Server {
         }
     }
 
-    /// Whether to take a new snapshot for a peer whose full disk may have no room for the latest
+    /// Whether to take a new snapshot for a peer whose full disk may have no space for the latest
     /// one. The entries applied since then may have deleted data, so a new snapshot may be smaller.
     /// The leader tries this at most once per `FULL_PEER_INTERVAL`.
     fn may_help_full_peer(&self, applied: Index, now: Time) -> bool {

@@ -235,7 +235,7 @@ impl InMemory {
         }
 
         // This deliberate bug makes the states diverge: each server ignores commands above a
-        // different size, as if it had no room for them.
+        // different size, as if it had no space for them.
         if is_on(Bug::AppliesByLocalRoom) && command.len() as u64 > 4096 / self.base.server.id.0 {
             return Bytes::new();
         }
