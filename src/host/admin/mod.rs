@@ -38,8 +38,8 @@ use crate::bootstrap::series_identity;
 use crate::hosted::Services;
 use crate::http::admin::{Admin, AdminFuture, HealthResult, MachineAdmin};
 use crate::http::problem::{Code, Leader, Problem, unanswered};
-use crate::members::peer_state;
-use crate::members::relay::{self, Declined, Relay};
+use crate::members::relay::{Declined, Relay};
+use crate::members::{peer_call, peer_state};
 use crate::monitoring::audit::AuditLog;
 use crate::monitoring::health::HealthMonitor;
 use crate::monitoring::incidents::Incidents;
@@ -300,7 +300,7 @@ impl Admin for AdminService {
             }
             match &self.relay {
                 // The `None` says that the request has no address for a new member.
-                Some(relay) => relayed(relay, relay::Order::Change(request, None)).await,
+                Some(relay) => relayed(relay, peer_call::Order::Change(request, None)).await,
                 None => self.handle.change(request).await.map_err(|error| self.refusal(&error)),
             }
         })
@@ -310,7 +310,7 @@ impl Admin for AdminService {
         Box::pin(async move {
             let to = to.map(server_id).transpose()?;
             match &self.relay {
-                Some(relay) => relayed(relay, relay::Order::HandOver(to)).await,
+                Some(relay) => relayed(relay, peer_call::Order::HandOver(to)).await,
                 None => self.handle.hand_over(to).await.map_err(|error| self.refusal(&error)),
             }
         })
@@ -526,7 +526,7 @@ impl Admin for AdminService {
 }
 
 /// Forwards `order` to the leader for execution, and converts a failure into an HTTP error.
-async fn relayed(relay: &Relay, order: relay::Order) -> Result<(), Problem> {
+async fn relayed(relay: &Relay, order: peer_call::Order) -> Result<(), Problem> {
     relay.at_leader(order).await.map(drop).map_err(|declined| match declined {
         Declined::NoLeader => Problem::not_leader(None),
         Declined::NotNow(why) | Declined::Impossible(why) => Problem::new(Code::Refused, why),

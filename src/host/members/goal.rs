@@ -16,7 +16,8 @@ use jangada_raft::internal::prelude::*;
 use jangada_raft::{Change, ChangeRequest, Configuration, ServerId};
 use tokio::time::{Instant, sleep};
 
-use super::relay::{Declined, Order, Relay, Report};
+use super::peer_call::Order;
+use super::relay::{Declined, Relay, Report};
 
 /// A desired state of the cluster, which may hold already.
 #[derive(Clone, Debug)]

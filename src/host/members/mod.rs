@@ -5,6 +5,7 @@
 pub(crate) mod address_book;
 pub(crate) mod goal;
 pub(crate) mod grace_period;
+pub(crate) mod peer_call;
 pub(crate) mod peer_state;
 pub(crate) mod relay;
 pub(crate) mod removed;

@@ -3,44 +3,24 @@
 //!
 //! A file server forwards such commands by HTTP, with the token of its client. That does not work
 //! for a *node*, a server that a program embeds to run a custom state machine. The program has no
-//! token, and the HTTP ports of its servers may listen on loopback only.
-//!
-//! So a node sends an order as a write request whose payload begins with [`MARK`]. No command of a
-//! client begins with those bytes. The receiver accepts an order only from a server, and intercepts
-//! it before it can reach the log or the state machine.
+//! token, and the HTTP ports of its servers may listen on loopback only. So a node sends an
+//! order as a [`PeerCall`].
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use jangada_engine::{OrderError, ReplicaHandle};
-use jangada_net::{CallError, Caller, Delivery, Peers, Request, Response, Role};
-use jangada_raft::{
-    Change, ChangeRefusal, ChangeRequest, Configuration, HandoverRefusal, Index, ServerId,
-};
+use jangada_net::{CallError, Caller, Delivery, Peers};
+use jangada_raft::{ChangeRefusal, Configuration, HandoverRefusal, ServerId};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
 use super::address_book::AddressBook;
+use super::peer_call::{self, Order, PeerCall};
 
-/// The prefix before the JSON of an [`Order`].
-const MARK: &[u8] = b"\xff\xffjangada order 1\n";
 /// The most orders from other servers that may be queued.
 const MAX_WAITING: usize = 64;
 /// How long a server may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(2);
-
-/// A request to the leader. The leader starts the operation, and responds with a [`Report`] of its
-/// state before the operation.
-#[derive(Serialize, Deserialize)]
-pub(crate) enum Order {
-    /// Change nothing, and only send the report.
-    Report,
-    /// Change the members. The second field has the ID and the address of a new member, if the
-    /// address is known.
-    Change(ChangeRequest, Option<(ServerId, String)>),
-    /// Transfer the leadership to the given server or, with `None`, to the best candidate.
-    HandOver(Option<ServerId>),
-}
 
 /// The leader's view of the membership.
 #[derive(Serialize, Deserialize)]
@@ -65,8 +45,12 @@ pub(crate) enum Declined {
     Unknown,
 }
 
-/// An order from another server: the handle for responding, and the order's JSON.
-pub(crate) type RelayedCall = (Caller, Bytes);
+/// An order from another server.
+pub(crate) struct RelayedCall {
+    caller: Caller,
+    /// The order, or `None` if this release does not know it.
+    order: Option<Order>,
+}
 
 /// Sends orders to the leader, or carries them out itself if this server is the leader.
 #[derive(Clone)]
@@ -86,50 +70,38 @@ pub(crate) fn intercept<F: Fn(Delivery) + Send + Sync>(
     server: F,
 ) -> (impl Fn(Delivery) + Send + Sync + use<F>, mpsc::Receiver<RelayedCall>) {
     let (orders, received) = mpsc::channel(MAX_WAITING);
-    let deliver = move |delivery| match delivery {
-        Delivery::Call { caller, request: Request::Write(bytes) }
-            if is_on && bytes.starts_with(MARK) && matches!(caller.from(), Role::Server(_)) =>
-        {
-            match orders.try_reserve() {
-                Ok(permit) => permit.send((caller, bytes.slice(MARK.len()..))),
-                // The queue is full or closed. This error tells the sender that nothing was done.
-                Err(_) => caller.answer(Err(CallError::Unreachable)),
-            }
+    let deliver = move |delivery| {
+        let (caller, request) = match delivery {
+            Delivery::Call { caller, request } if is_on => (caller, request),
+            delivery => return server(delivery),
+        };
+        let order = match PeerCall::decode(caller.from(), &request) {
+            Some(PeerCall::Order(order)) => Some(order),
+            Some(PeerCall::UnknownOrder) => None,
+            Some(PeerCall::State) | None => return server(Delivery::Call { caller, request }),
+        };
+
+        match orders.try_reserve() {
+            Ok(permit) => permit.send(RelayedCall { caller, order }),
+            // The queue is full or closed. This error tells the sender that nothing was done.
+            Err(_) => caller.answer(Err(CallError::Unreachable)),
         }
-        delivery => server(delivery),
     };
     (deliver, received)
 }
 
-impl Order {
-    /// Decodes the order in a request. Returns `None` if the request is not a valid order.
-    pub(crate) fn of(request: &Request) -> Option<Self> {
-        let Request::Write(bytes) = request else { return None };
-        serde_json::from_slice(bytes.strip_prefix(MARK)?).ok()
-    }
-
-    /// Returns whether the order adds the server `id`, and changes nothing else.
-    pub(crate) fn only_adds(&self, id: ServerId) -> bool {
-        let Self::Change(request, address) = self else { return false };
-        request.change == Change::Add(id)
-            && address.as_ref().is_none_or(|(addressed_id, _)| *addressed_id == id)
-    }
-}
-
 /// Sends the response to an order.
 pub(crate) fn respond(caller: Caller, response: &Result<Report, Declined>) {
-    // An order does not enter the log, so the index is a placeholder.
-    caller.answer(Ok(Response { index: Index(0), answer: encode(&[], response) }));
+    peer_call::respond(caller, response);
 }
 
 impl Relay {
     /// Answers the orders of other servers. Runs until the future is dropped.
     pub(crate) async fn serve(self, mut calls: mpsc::Receiver<RelayedCall>) {
-        while let Some((caller, order)) = calls.recv().await {
-            let answer = match serde_json::from_slice(&order) {
-                Ok(order) => self.carry_out(order).await,
-                // The sender must run a newer release, which has more kinds of orders.
-                Err(_) => Err(Declined::Impossible(format!(
+        while let Some(RelayedCall { caller, order }) = calls.recv().await {
+            let answer = match order {
+                Some(order) => self.carry_out(order).await,
+                None => Err(Declined::Impossible(format!(
                     "{} does not support this command: upgrade it",
                     self.handle.id()
                 ))),
@@ -164,12 +136,9 @@ impl Relay {
             return self.carry_out(order).await;
         }
 
-        // `propose` sends a write request, which `intercept` diverts at the other server.
-        let proposer = self.handle.proposer(server);
-        match tokio::time::timeout(TIMEOUT, proposer.propose(encode(MARK, &order))).await {
-            Ok(Ok(response)) => {
-                serde_json::from_slice(&response.answer).unwrap_or(Err(Declined::Unknown))
-            }
+        let response = peer_call::send_order(&self.handle, server, &order);
+        match tokio::time::timeout(TIMEOUT, response).await {
+            Ok(Ok(response)) => response.unwrap_or(Err(Declined::Unknown)),
             Ok(Err(CallError::Unreachable | CallError::Refused(_))) => Err(Declined::NoLeader),
             Ok(Err(CallError::Unknown)) | Err(_) => Err(Declined::Unknown),
         }
@@ -204,12 +173,6 @@ impl Relay {
         let is_committed = raft.configured_at <= raft.commit_index;
         Ok(Report { leader: own_id, configuration: raft.configuration, is_committed })
     }
-}
-
-/// Returns the bytes of `mark`, followed by `value` as JSON.
-fn encode(mark: &[u8], value: &impl Serialize) -> Bytes {
-    let json = serde_json::to_vec(value).expect("invariant: no map has keys that are not text");
-    [mark, &json].concat().into()
 }
 
 impl From<OrderError> for Declined {

@@ -17,10 +17,11 @@ use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
 use jangada_net::internal::prelude::*;
 use jangada_net::internal::{LogLimiter, lock};
-use jangada_net::{CallError, Delivery, Request, Role};
+use jangada_net::{CallError, Caller, Delivery, Request, Role};
 use jangada_raft::{Message, ServerId, Timing};
 
-use crate::members::relay::{self, Declined, Order};
+use crate::members::peer_call::{Order, PeerCall};
+use crate::members::relay::{self, Declined};
 use crate::members::removed::RemovedServers;
 use crate::monitoring::health::{HealthMonitor, HealthSample};
 
@@ -105,11 +106,10 @@ impl MemberGate {
             }),
             // Nodes send administrative commands (`Order`) to the leader as calls. A non-member may
             // ask for the leader's report, and may ask to be added unless it was removed.
-            Delivery::Call { request, .. } if self.is_node => {
-                Order::of(request).is_some_and(|order| {
+            Delivery::Call { caller, request } if self.is_node => order_in(caller, request)
+                .is_some_and(|order| {
                     matches!(order, Order::Report) || (!is_removed && order.only_adds(from))
-                })
-            }
+                }),
             // A former member may read the tokens, to learn of revocations. It gets only their
             // hashes.
             Delivery::Call { request: Request::Read(query, _), .. } => reads_tokens(query),
@@ -158,7 +158,7 @@ impl MemberGate {
         // A node's membership order is declined with a reason. Any other call fails as if this
         // server were unreachable.
         let why = format!("{from} is not a member: make this call on a member");
-        let order = if self.is_node { Order::of(&request) } else { None };
+        let order = if self.is_node { order_in(&caller, &request) } else { None };
         match order {
             // The sender asks to be added. `admits` refuses that only if the sender was removed, so
             // a retry would not help.
@@ -169,6 +169,14 @@ impl MemberGate {
             Some(_) => relay::respond(caller, &Err(Declined::NotNow(why))),
             None => caller.answer(Err(CallError::Unreachable)),
         }
+    }
+}
+
+/// Returns the order that a call carries, if it has one that this release knows.
+fn order_in(caller: &Caller, request: &Request) -> Option<Order> {
+    match PeerCall::decode(caller.from(), request)? {
+        PeerCall::Order(order) => Some(order),
+        PeerCall::State | PeerCall::UnknownOrder => None,
     }
 }
 
