@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use jangada::net::{Attachment, PeersConfig, Request, Role};
 use jangada::raft::ServerId;
+use jangada_net::internal::prelude::*;
 use turmoil::{Builder, Sim};
 
 use crate::support::{
@@ -220,6 +221,37 @@ fn snapshot_on_a_slow_link_delays_no_heartbeat() {
     let late = sent.find("beat").into_iter().zip(&beats).map(|(sent, received)| *received - sent);
     let latest = late.max().expect("600 beats");
     assert!(latest < Duration::from_millis(20), "a heartbeat took {latest:?}");
+}
+
+/// A follower postpones the retries for a snapshot's parts only while one of them may be arriving.
+#[test]
+fn only_the_bulk_lane_counts_as_bringing_a_chunk() {
+    let mut sim = simulation(4);
+    let slow = |id| {
+        let mut config = server(id, 2);
+        let narrow = SimTransport { bytes_per_second: Some(200_000), ..SimTransport::default() };
+        config.transport = std::sync::Arc::new(narrow);
+        config
+    };
+    let within = Duration::from_millis(150);
+    sim.client(host(2), async move {
+        let peers = start(slow(2), EventLog::default()).await;
+        let is_receiving_bulk = || peers.is_receiving_bulk(ServerId(1), within);
+        until("entries arrive", 3 * SECOND, || peers.is_receiving(ServerId(1), within)).await;
+        assert!(!is_receiving_bulk());
+        until("a chunk arrives", 3 * SECOND, is_receiving_bulk).await;
+        Ok(())
+    });
+    sim.host(host(1), move || async move {
+        let peers = start(slow(1), EventLog::default()).await;
+        until("connected", SECOND, || peers.is_connected(ServerId(2))).await;
+        peers.send(ServerId(2), heartbeat(1), entries(1, 1 << 20));
+        tokio::time::sleep(SECOND).await;
+        let (message, chunk) = snapshot_part(1 << 20);
+        peers.send(ServerId(2), message, chunk);
+        std::future::pending().await
+    });
+    sim.run().expect("the servers go on");
 }
 
 /// The receiver sees the bytes come, and tells the sender. Both stop believing it when they stop.

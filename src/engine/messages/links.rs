@@ -23,6 +23,12 @@ pub(crate) trait Links {
     /// `within` ago. Messages may be delayed behind that data.
     fn is_busy(&self, from: ServerId, to: ServerId, within: Duration) -> bool;
 
+    /// Does the same as [`is_busy`](Self::is_busy), but ignores data that cannot be a chunk, if the
+    /// link can tell. `to` must be the server that asks.
+    fn is_bringing_bulk(&self, from: ServerId, to: ServerId, within: Duration) -> bool {
+        self.is_busy(from, to, within)
+    }
+
     /// Broadcasts a server's free disk space. The message may be lost.
     fn report_free_space(&self, _from: ServerId, _free_space: FreeSpace) {}
 

@@ -33,6 +33,13 @@ pub trait PeerTransport: Send + Sync {
         false
     }
 
+    /// Does the same as [`is_receiving`](Self::is_receiving), but only for the chunks of a snapshot,
+    /// if the transport can tell them from other messages.
+    #[doc(hidden)]
+    fn is_receiving_bulk(&self, from: ServerId, within: Duration) -> bool {
+        self.is_receiving(from, within)
+    }
+
     /// Returns whether a large message is still being transferred to a server, or was at most
     /// `within` ago. Return `true` only if the data is known to be arriving, not merely because it
     /// was sent.
@@ -99,6 +106,10 @@ impl PeerTransport for Peers {
 
     fn is_receiving(&self, from: ServerId, within: Duration) -> bool {
         Peers::is_receiving(self, from, within)
+    }
+
+    fn is_receiving_bulk(&self, from: ServerId, within: Duration) -> bool {
+        PeersExt::is_receiving_bulk(self, from, within)
     }
 
     fn is_sending(&self, to: ServerId, within: Duration) -> bool {

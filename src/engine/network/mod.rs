@@ -494,6 +494,14 @@ impl Links for Network {
         }
     }
 
+    fn is_bringing_bulk(&self, from: ServerId, to: ServerId, within: Duration) -> bool {
+        let inner = self.0.borrow();
+        match &inner.transport {
+            Some((_, transport)) => transport.is_receiving_bulk(from, within),
+            None => inner.is_busy(from, to, within),
+        }
+    }
+
     /// Broadcasts a server's free space. In a sandbox, no message is sent: the value is stored
     /// where all servers can read it at once.
     fn report_free_space(&self, from: ServerId, free_space: FreeSpace) {

@@ -150,9 +150,11 @@ impl Server {
         move |from, to| self.network.is_busy(from, to, within)
     }
 
-    /// Returns whether data is arriving from this peer, in which case a response may be in transit.
-    pub(super) fn is_receiving(&self, from: ServerId) -> bool {
-        self.busy_links()(from, self.id)
+    /// Returns whether bulk data is arriving from this peer, in which case a requested chunk may be
+    /// in transit.
+    pub(super) fn is_receiving_bulk(&self, from: ServerId) -> bool {
+        let within = self.node.timing().election_timeout_min;
+        self.network.is_bringing_bulk(from, self.id, within)
     }
 
     /// Sends a message, or holds it back until the vote that was written before it is durable.

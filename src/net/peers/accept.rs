@@ -566,6 +566,7 @@ async fn run_connection(
         outbox: outbox.clone(),
         counters,
         load,
+        brings_bulk: lane == Lane::Bulk,
         reports,
         level,
         bootstrap,

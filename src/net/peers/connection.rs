@@ -102,6 +102,8 @@ pub(super) struct Connection {
     pub(super) counters: Arc<Counters>,
     /// Tracks whether a large frame is in transit to or from the other server.
     pub(super) load: Arc<LinkLoad>,
+    /// Whether the other end has opened this connection for its bulk data.
+    pub(super) brings_bulk: bool,
     /// Stores the reports that the other server sends, such as its free space.
     pub(super) reports: Arc<ReceivedReports>,
     /// The feature level of the link; `None` unless both ends are servers.
@@ -247,6 +249,7 @@ impl Connection {
             outbox,
             counters,
             load,
+            brings_bulk,
             reports,
             level,
             bootstrap,
@@ -256,7 +259,8 @@ impl Connection {
         let activity = Activity::begin(load, reports, level, bootstrap);
 
         let slots = large_frames.as_deref();
-        let reading = read_loop(reader, frames, &outbox, &counters, &activity, slots, on_packet);
+        let input = Input { reader, frames, watch: FrameWatch::new(brings_bulk) };
+        let reading = read_loop(input, &outbox, &counters, &activity, slots, on_packet);
         let broken = tokio::select! {
             biased;
             broken = reading => broken,
@@ -274,22 +278,28 @@ impl Connection {
 /// The result of the read, write and keepalive loops, which end only with an error.
 type LoopResult = Result<std::convert::Infallible, ConnectionError>;
 
+/// The receiving half of a connection.
+struct Input {
+    reader: ReadHalf<Box<dyn ByteStream>>,
+    frames: FrameReader,
+    /// Measures how long the current frame has been arriving.
+    watch: FrameWatch,
+}
+
 /// Reads frames and passes their packets to `on_packet`. Only the connections of clients have
 /// `large_frames`, which limits how many large frames they may send at a time.
 async fn read_loop(
-    mut reader: ReadHalf<Box<dyn ByteStream>>,
-    mut frames: FrameReader,
+    input: Input,
     outbox: &Outbox,
     counters: &Counters,
     activity: &Activity,
     large_frames: Option<&Semaphore>,
     mut on_packet: impl FnMut(Packet) -> Result<(), ConnectionError>,
 ) -> LoopResult {
+    let Input { mut reader, mut frames, mut watch } = input;
     frames.set_limit(MAX_FRAME);
     // The permit for a large frame, and the deadline by which that frame must be complete.
     let mut slot = None;
-    // Measures how long the current frame has been arriving.
-    let mut watch = FrameWatch::default();
     let is_client = large_frames.is_some();
     // A feature level that the other end has announced, but that this server has not adopted yet.
     let mut pending_level = None;
@@ -561,6 +571,7 @@ mod tests {
             outbox: Arc::default(),
             counters: Arc::default(),
             load: Arc::default(),
+            brings_bulk: false,
             reports: Arc::default(),
             level: None,
             bootstrap: None,
@@ -592,6 +603,7 @@ mod tests {
             outbox: Arc::new(outbox),
             counters: Arc::default(),
             load: Arc::default(),
+            brings_bulk: false,
             reports: reports.clone(),
             level: Some(Levels::new(1, |_| Ok(())).admit(understands).unwrap()),
             bootstrap: None,

@@ -242,6 +242,7 @@ async fn handshake(
         outbox: outgoing.outbox.clone(),
         counters: outgoing.counters.clone(),
         load: peer.load.clone(),
+        brings_bulk: false,
         reports: peer.reports.clone(),
         level,
         bootstrap,

@@ -21,6 +21,9 @@ const NOTICE_INTERVAL: Duration = Duration::from_millis(20);
 pub(super) struct LinkLoad {
     /// The direction from the other server, whose frames this process sees arriving.
     pub(super) incoming: BusyUntil,
+    /// The same direction, but only on the connection that carries that server's bulk data, such as
+    /// the chunks of a snapshot. A heartbeat that arrives in two reads does not make it busy.
+    pub(super) incoming_bulk: BusyUntil,
     /// The direction to the other server, which is known only from that server's notices.
     pub(super) outgoing: BusyUntil,
 }
@@ -30,8 +33,9 @@ pub(super) struct LinkLoad {
 pub(super) struct BusyUntil(Mutex<Option<Instant>>);
 
 /// Watches the frames that arrive over one connection.
-#[derive(Default)]
 pub(super) struct FrameWatch {
+    /// Whether the connection carries the other server's bulk data.
+    brings_bulk: bool,
     /// When the incomplete frame began to arrive.
     began: Option<Instant>,
     /// When the last notice was sent.
@@ -42,6 +46,7 @@ impl LinkLoad {
     /// Resets the load, because a connection has ended, and the frames in flight will not arrive.
     pub(super) fn clear(&self) {
         *lock(&self.incoming.0) = None;
+        *lock(&self.incoming_bulk.0) = None;
         *lock(&self.outgoing.0) = None;
     }
 
@@ -67,6 +72,10 @@ impl BusyUntil {
 }
 
 impl FrameWatch {
+    pub(super) fn new(brings_bulk: bool) -> Self {
+        Self { brings_bulk, began: None, noticed_at: None }
+    }
+
     pub(super) fn frame_ended(&mut self) {
         self.began = None;
     }
@@ -93,6 +102,9 @@ impl FrameWatch {
         // On a fast link, both are close to zero, so they do not delay a failover.
         let pause = (2 * time_so_far + 4 * round_trip).min(KEEPALIVE_TIMEOUT);
         load.incoming.extend(now, pause);
+        if self.brings_bulk {
+            load.incoming_bulk.extend(now, pause);
+        }
 
         if self.noticed_at.is_some_and(|at| now - at < NOTICE_INTERVAL) {
             return None;

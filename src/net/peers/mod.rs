@@ -478,6 +478,11 @@ pub impl Peers {
         std::mem::take(&mut lock(&self.shared.duplicates))
     }
 
+    /// Does the same as [`Peers::is_receiving`], but only for bulk data, such as a chunk.
+    fn is_receiving_bulk(&self, from: ServerId, within: Duration) -> bool {
+        self.shared.peer(from).is_some_and(|peer| peer.load.incoming_bulk.is_within(within))
+    }
+
     /// [Starts](Peers::start) the connections of a server that keeps its feature level on a disk.
     async fn start_with_levels(
         config: PeersConfig,

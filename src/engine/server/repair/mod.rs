@@ -433,7 +433,7 @@ impl Server {
                 return false;
             }
             let last_asked_peer = self.peer(lost.requests.saturating_sub(1));
-            let is_on_its_way = last_asked_peer.is_some_and(|peer| self.is_receiving(peer));
+            let is_on_its_way = last_asked_peer.is_some_and(|peer| self.is_receiving_bulk(peer));
             let timeout = if is_on_its_way { BUSY_TIMEOUT } else { RETRY_AFTER };
             now.since(lost.requested_at) >= timeout
         };

@@ -323,7 +323,7 @@ impl Server {
 
         // Choose the timeout. It is much longer while data from the sending peer is arriving.
         let source = self.snapshots.fetching.as_ref().and_then(|fetching| fetching.source);
-        let is_data_arriving = source.is_some_and(|source| self.is_receiving(source));
+        let is_data_arriving = source.is_some_and(|source| self.is_receiving_bulk(source));
         let Some(replacement) = &mut self.snapshots.replacement else { return };
         let timeout = match &self.snapshots.fetching {
             None => RETRY_AFTER,

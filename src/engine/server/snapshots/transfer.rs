@@ -24,7 +24,7 @@ impl Server {
         // the download, so that it postpones its retries.
         let Some(fetching) = &self.snapshots.fetching else { return };
         let sender = fetching.source.or(self.node.leader());
-        let is_link_busy = sender.is_some_and(|peer| self.is_receiving(peer));
+        let is_link_busy = sender.is_some_and(|peer| self.is_receiving_bulk(peer));
         let Some(fetching) = &mut self.snapshots.fetching else { return };
         let local_now = self.local.at(now);
         fetching.fetch.note_sender(sender, local_now);
