@@ -6,7 +6,8 @@ pub use crate::protocol::attributes::is_playable;
 pub use crate::protocol::author::Author;
 pub use crate::protocol::bucket::{DELETED, is_bucket_name};
 pub use crate::protocol::corruption::{
-    Dependency, UnreadableTail, appends, dependencies, joined_parts, reuses_bytes,
+    Dependency, UnreadableTail, appends, dependencies, joined_parts, queries_before_append,
+    reuses_bytes,
 };
 pub use crate::protocol::envelope::{timed, without_author, without_scope};
 pub use crate::protocol::escape::is_control;
@@ -17,7 +18,7 @@ pub use crate::protocol::logged::{
 pub use crate::protocol::operation::{
     command_of, expire_by_rules, expire_locks, expire_multiparts, keeps_time, may_date_in,
     open_session_at, raise_level, raised_level, renews, repair_tail, report_ages, reports_ages,
-    with_cluster,
+    with_cluster, with_stand_in,
 };
 pub use crate::protocol::page::PageQuery;
 pub use crate::protocol::query::{awaited_turn, reads_tokens};

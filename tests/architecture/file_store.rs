@@ -24,7 +24,7 @@ const KNOW_THE_STORE: &[(&str, &str)] = &[
     ("host/http/problem", "the HTTP status of each refusal"),
     ("host/http/routes/file_router", "a node explains why it has no file routes"),
     ("host/monitoring/metrics", "the store's capacity"),
-    ("host/serve/native_clients", "attributes changes, and hides the tokens"),
+    ("host/serve/native_clients", "attributes changes, verifies appends, and hides the tokens"),
     ("host/serve/non_members", "hides the tokens"),
 ];
 

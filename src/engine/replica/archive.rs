@@ -44,6 +44,11 @@ pub impl ReplicaHandle {
         self.0.has_corruption.load(Ordering::Relaxed)
     }
 
+    /// Returns whether the server repairs corruption from an archive.
+    fn has_archive(&self) -> bool {
+        self.0.has_archive.load(Ordering::Relaxed)
+    }
+
     /// Runs a query on the current state, even if a snapshot is about to replace that state. The
     /// query does not start a repair of any chunk that it cannot read. Returns `None` if the server
     /// has stopped.

@@ -9,8 +9,11 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::command::Command;
+use super::envelope::Envelope;
 use super::multipart::Multipart;
 use super::name::FileName;
+use super::operation::command_of;
+use super::query::Query;
 
 /// A file that a server cannot read in full, and for which it has found no intact copy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,6 +74,26 @@ pub fn dependencies(command: &Command) -> Vec<Dependency<'_>> {
         }
         _ => Vec::new(),
     }
+}
+
+/// Returns an encoded query for each file that a payload appends to, with the payload's scope. Such
+/// a query reads only the file's tail, and is refused if the file is known to be corrupted.
+pub fn queries_before_append(payload: &Bytes) -> Vec<Bytes> {
+    let Some(command) = command_of(payload) else { return Vec::new() };
+    let scope = Envelope::of(payload).scope;
+
+    let mut queries = Vec::new();
+    for Dependency { file, range, is_copied } in dependencies(&command) {
+        if is_copied {
+            continue;
+        }
+        let query = Query::Verify { file: file.to_owned(), range, limit: 0 }.encode();
+        queries.push(match scope {
+            Some(scope) => scope.confine_query(&query),
+            None => query,
+        });
+    }
+    queries
 }
 
 /// Returns the upload and the numbers of the parts that a command joins, if it joins any.

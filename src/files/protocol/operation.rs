@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::command::{Command, IdempotencyKey, Request};
+use super::declined::RefusalExt;
 use super::envelope::{Envelope, without_scope};
 use super::level::FeatureLevel;
 use super::limits::{ByteSize, MAX_AGES, MAX_BATCH, MAX_DATA, MAX_DELETIONS, MAX_EXPIRED};
@@ -179,6 +180,21 @@ pub fn command_of(payload: &Bytes) -> Option<Command> {
     let (operation, _) = Operation::decode(payload).ok()?;
     let (request, ..) = operation.into_request()?;
     Some(request.command)
+}
+
+/// Returns a payload that has the [stand-in](super::declined) for `refusal` in place of this
+/// payload's command. The envelope, the session, the serial number and the idempotency key stay the
+/// same. Returns `None` if the payload is not a request.
+pub fn with_stand_in(payload: &Bytes, refusal: &Refusal) -> Option<Bytes> {
+    // `Operation::decode` would translate the session and the key of a client with a scope. The
+    // store does that when it applies the new payload.
+    let (envelope, operation) = payload.split_at(Envelope::of(payload).end);
+    let operation: Operation = postcard::from_bytes(operation).ok()?;
+    let (request, key, _) = operation.into_request()?;
+
+    let stand_in = Request { command: refusal.stand_in(), ..request };
+    let encoded = stand_in.operation(key).encode(&[]);
+    Some([envelope, &encoded].concat().into())
 }
 
 /// Returns the payload with which a leader tells its successors how much of the locks' TTLs has

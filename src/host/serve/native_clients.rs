@@ -4,18 +4,29 @@
 //! to the request: the token's *scope*, which limits the files that the token may access, and the
 //! client's identity, as the *author* of its changes. Calls from other servers pass unchanged,
 //! because servers are trusted to have set the scope and the author themselves.
+//!
+//! A second filter verifies the end of a file before a client appends to it.
 
 use std::sync::{Arc, Mutex};
 
+use bytes::Bytes;
+use jangada_engine::ReplicaHandle;
 use jangada_engine::internal::confine;
-use jangada_files::internal::{Author, reads_tokens};
-use jangada_files::{FeatureLevel, Via};
+use jangada_engine::internal::prelude::*;
+use jangada_files::internal::{Author, queries_before_append, reads_tokens, with_stand_in};
+use jangada_files::{Answer, FeatureLevel, Refusal, Via};
 use jangada_net::internal::prelude::*;
 use jangada_net::internal::{Levels, LogLimiter, Origin, Proof, lock};
-use jangada_net::{CallError, Delivery, Request, Role};
+use jangada_net::{CallError, Consistency, Delivery, Request, Role};
+use tokio::sync::Semaphore;
 
 use crate::hosted::Services;
 use crate::http::access::tokens::Tokens;
+
+/// The most memory for the appends that are being verified. Further ones are refused as busy.
+const MAX_VERIFYING_BYTES: usize = 64 << 20;
+/// An append counts with its payload and this much more, which also limits the number of appends.
+const APPEND_OVERHEAD_BYTES: usize = 1 << 10;
 
 /// Returns a function that checks each delivery (an incoming message or call), and passes it on to
 /// `next`. If the state machine is the file store (`has_files`), the function also adds the author
@@ -93,4 +104,72 @@ pub(super) fn guard(
         }
         next(Delivery::Call { caller, request });
     }
+}
+
+/// Returns a function that holds back a client's append until `server` has verified the end of the
+/// file, and passes each delivery on to `next`. Only a file server (`has_files`) verifies.
+///
+/// A logged append cannot be refused, and it gives up a corrupted end for good. The verification
+/// lets the server first repair that end from its archive. The client inside a server, which the
+/// HTTP and S3 ports use, makes the same check by itself, and under the same conditions.
+pub(super) fn verify_appends(
+    has_files: bool,
+    server: ReplicaHandle,
+    next: impl Fn(Delivery) + Send + Sync + 'static,
+) -> impl Fn(Delivery) + Send + Sync {
+    let next = Arc::new(next);
+    let memory = Arc::new(Semaphore::new(MAX_VERIFYING_BYTES));
+    move |delivery| {
+        // Pass on everything but a client's append.
+        let must_verify = has_files && (server.has_archive() || server.has_corruption());
+        let (caller, payload) = match delivery {
+            Delivery::Call { caller, request: Request::Write(payload) }
+                if must_verify && matches!(caller.from(), Role::Client(_)) =>
+            {
+                (caller, payload)
+            }
+            delivery => return next(delivery),
+        };
+        let queries = queries_before_append(&payload);
+        if queries.is_empty() {
+            return next(Delivery::Call { caller, request: Request::Write(payload) });
+        }
+
+        let bytes = u32::try_from(payload.len() + APPEND_OVERHEAD_BYTES).unwrap_or(u32::MAX);
+        let Ok(permit) = memory.clone().try_acquire_many_owned(bytes) else {
+            return caller.answer(Err(CallError::Refused(jangada_raft::Refusal::Busy)));
+        };
+
+        // A repair can take seconds, so each append waits in a task of its own.
+        let server = server.clone();
+        let next = next.clone();
+        tokio::spawn(async move {
+            match verified(&server, payload, queries).await {
+                Ok(payload) => next(Delivery::Call { caller, request: Request::Write(payload) }),
+                // The append was not proposed, so the client may safely try again.
+                Err(_) => caller.answer(Err(CallError::Unreachable)),
+            }
+            drop(permit);
+        });
+    }
+}
+
+/// Runs the `queries` that verify an append, and returns the payload to propose.
+///
+/// If a file is corrupted beyond repair, that payload is a stand-in, which only logs the refusal.
+/// An earlier attempt of the same request may have succeeded, and the store then repeats its answer.
+async fn verified(
+    server: &ReplicaHandle,
+    payload: Bytes,
+    queries: Vec<Bytes>,
+) -> Result<Bytes, CallError> {
+    let local = server.proposer(server.id());
+    for query in queries {
+        let response = local.query(query, Consistency::Stale).await?;
+        // Ignore any other refusal, because the append itself will get it.
+        if let Err(refusal @ Refusal::Corrupted { .. }) = Answer::decode(&response.answer) {
+            return Ok(with_stand_in(&payload, &refusal).unwrap_or(payload));
+        }
+    }
+    Ok(payload)
 }

@@ -421,7 +421,7 @@ impl Connections {
 /// 1. `MemberGate` refuses servers that are not members.
 /// 2. `peer_state` answers a peer that asks for this file server's local state.
 /// 3. `relay` diverts the administrative commands that other nodes forward.
-/// 4. `native_clients` checks the token of a client.
+/// 4. `native_clients` checks the token of a client, and then verifies the file that it appends to.
 /// 5. `PreVoteGate` holds back pre-votes that could bootstrap the cluster too early.
 fn inbound_filters(
     setup: &Setup,
@@ -433,6 +433,8 @@ fn inbound_filters(
 
     let inbound =
         PreVoteGate::guard(actors.server.handle(), &setup.directory, later_replicas, timing);
+    let inbound =
+        native_clients::verify_appends(setup.has_files(), actors.server.handle(), inbound);
     let inbound = native_clients::guard(
         setup.has_files(),
         setup.credentials.tokens.clone(),

@@ -194,6 +194,18 @@ impl Case {
             && is_only_block
     }
 
+    /// Returns whether appends use the native port instead of HTTP. The cure is random and has no
+    /// other effect on an append, so it selects half of the cases.
+    pub(super) fn appends_natively(&self) -> bool {
+        matches!(self.cure, Cure::Upload | Cure::Delete)
+    }
+
+    /// Returns whether an append is the first command. With an outdated archive, that tests that
+    /// the append waits for the repair of the file's end, which is a log entry of its own.
+    pub(super) fn appends_at_once(&self) -> bool {
+        self.archive == Archive::Outdated && self.appends_natively()
+    }
+
     /// Returns this case with `block` and `second` swapped, so that its methods make predictions
     /// about the second file. Returns `None` if only one file is corrupted.
     pub(super) fn of_second_file(&self) -> Option<Self> {

@@ -19,7 +19,8 @@ use futures_util::TryStreamExt;
 use jangada_client::internal::api::{CHECKUP, Checkup};
 use jangada_client::internal::prelude::*;
 use jangada_client::{Backup, BackupSource, Client, Content, Precondition};
-use jangada_engine::Consistency;
+use jangada_engine::{ClientError, Consistency};
+use jangada_files::Refusal;
 use tokio::time::sleep;
 
 use super::case::{Archive, Case, Cure, Moment};
@@ -32,6 +33,7 @@ use crate::cluster::waiting::{eventually, heal};
 use crate::random::Rng;
 use crate::setup::FREQUENT_SCRUB;
 use crate::tools::{Folder, sync_up};
+use crate::users::native;
 use crate::violation::{Check, ensure};
 
 // The names of the properties that are checked.
@@ -40,6 +42,8 @@ const REPORTED: &str = "corruption_is_reported";
 
 /// The time within which a server that has noticed corruption saves a new, intact snapshot.
 const SETTLING_TIME: Duration = Duration::from_secs(5);
+/// How long a native client waits for an append, which may have to wait for a repair.
+const REPAIR_TIME: Duration = Duration::from_secs(30);
 /// Before a server completes an upload, it verifies the parts, except for recently written ones.
 /// After a pause of this length, no part counts as recent, so a corrupted part is found.
 const UPLOAD_PAUSE: Duration = Duration::from_secs(3);
@@ -269,10 +273,14 @@ impl<'a> Trial<'a> {
     async fn append_to(&mut self, name: &str, client: &Client, rng: &mut Rng) -> Check {
         let size = *rng.pick(&[10, 100_000]);
         let added = rng.bytes(size);
-        let content = Content::from_bytes(added.clone());
-        let appended = client.append(name, &content, Precondition::Always, |_| {}).await;
-        let is_refused_as_corrupted = self.model.excuse(name, appended)?.is_none();
-        if is_refused_as_corrupted {
+        let is_appended = if self.case.appends_natively() {
+            self.append_natively(name, &added, rng).await?
+        } else {
+            let content = Content::from_bytes(added.clone());
+            let appended = client.append(name, &content, Precondition::Always, |_| {}).await;
+            self.model.excuse(name, appended)?.is_some()
+        };
+        if !is_appended {
             return Ok(());
         }
 
@@ -282,6 +290,20 @@ impl<'a> Trial<'a> {
         let is_readable = self.model.read(client, name, range).await?;
         ensure!(is_readable, CONTAINED, "the bytes that were just appended are corrupted");
         Ok(())
+    }
+
+    /// Appends through the native port. Returns `false` if the append is rightly refused, because
+    /// the file is corrupted.
+    async fn append_natively(&self, name: &str, added: &Bytes, rng: &mut Rng) -> Check<bool> {
+        let client = native::connect(self.cluster, rng).await.with_timeout(REPAIR_TIME);
+        match client.append_bytes(name, added.clone()).await {
+            Err(ClientError::Refused(Refusal::Corrupted { name: refused }))
+                if refused.as_str() == name && self.model.at_risk.contains(name) =>
+            {
+                Ok(false)
+            }
+            appended => succeeds(appended).map(|_| true),
+        }
     }
 
     /// Takes a backup, and checks that each file is either in it or reported as corrupted.

@@ -87,13 +87,16 @@ async fn run(parent: &Cluster, case: Case, rng: &mut Rng) -> Check {
 
     // Some cases have an extra step before the commands. One copies or uploads the victim again
     // before any snapshot has it. Another stops the server as soon as it has noticed the
-    // corruption.
+    // corruption. A third appends before anything has noticed it.
     if case.moment == Moment::BeforeSnapshot {
         trial.build_on_recent_file(rng).await?;
         take_snapshots(cluster, rng).await;
     }
     if case.stops_at_once() {
         trial.stop_after_first_read(rng).await?;
+    }
+    if case.appends_at_once() {
+        trial.run(Command::Append, rng).await?;
     }
 
     // Run the commands in random order, so that any of them may be the first to meet the

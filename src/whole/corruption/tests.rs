@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use jangada_engine::ClockKind;
 
-use super::case::Case;
+use super::case::{Case, Cure};
 use super::records::{self, RecordCase};
 use super::{long_copy, open_archive, run};
 use crate::cluster::Cluster;
@@ -92,6 +92,19 @@ fn a_stop_replaces_a_block_that_was_just_found_corrupted() {
         all.map(|case| Case { second: None, ..case }).filter(Case::stops_at_once).collect()
     };
     sweep(cases, |number| number < 6);
+}
+
+#[test]
+fn a_native_append_waits_for_a_repair_from_an_older_block() {
+    let all = Case::all(&mut Rng::new(1)).into_iter();
+    let cases = all.map(|case| Case { cure: Cure::Upload, second: None, ..case });
+    let cases = Vec::from_iter(cases.filter(|it| it.appends_at_once() && it.must_be_noticed()));
+    assert!(!cases.is_empty());
+
+    for (seed, case) in (0..).zip(cases) {
+        let run = async move |other: &Cluster, rng: &mut Rng| run(other, case, rng).await;
+        assert_eq!(outcome_of(run, seed, false).violation, None, "{case:?}");
+    }
 }
 
 #[test]

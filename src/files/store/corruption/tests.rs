@@ -1,11 +1,14 @@
 use std::fs;
 
 use super::*;
-use crate::internal::{repair_tail, tails_of_block, timed};
+use crate::internal::prelude::*;
+use crate::internal::{
+    TokenId, queries_before_append, repair_tail, tails_of_block, timed, with_stand_in,
+};
 use crate::protocol::command::Command;
 use crate::protocol::query::Query;
-use crate::testing::{Harness, MemoryChunkStore, content, create_from, pattern, uuid};
-use crate::{FeatureLevel, PartLabel};
+use crate::testing::{Harness, MemoryChunkStore, append, content, create_from, pattern, uuid};
+use crate::{FeatureLevel, IdempotencyKey, PartLabel, Request};
 
 const PIECE_BYTES: usize = 100_000;
 
@@ -286,4 +289,33 @@ fn tail_from_the_log_repairs_a_file_and_changes_no_replicated_state() {
     disk.take_snapshot();
     let whole = [pieces().concat(), end].concat();
     assert_eq!(disk.harness.cat("large").unwrap(), whole);
+}
+
+#[test]
+fn query_before_an_append_reports_corruption_only_within_the_scope() {
+    let mut disk = without_a_block();
+    let payload = disk.harness.request(append("/small"), b"more");
+    let is_reported = |payload: &Bytes| {
+        let [query] = &queries_before_append(payload)[..] else {
+            panic!("one file is appended to")
+        };
+        Answer::decode(&disk.harness.store.query(query)) == Err(refusal("small"))
+    };
+
+    assert!(is_reported(&payload));
+    assert!(is_reported(&Scope::new("sm").confine_command(&payload)));
+    assert!(!is_reported(&Scope::new("other/").confine_command(&payload)));
+}
+
+#[test]
+fn stand_in_keeps_what_identifies_the_request() {
+    let scope = Scope::new("large").with_owner(TokenId::of("token"));
+    let key = IdempotencyKey { client: 5, serial: 1, fingerprint: 7 };
+    let payload_of = |command, data: &[u8]| {
+        let request = Request { session: 3, serial: 9, acknowledged: 8, command };
+        scope.confine_command(&request.encode_keyed(key, data))
+    };
+
+    let replaced = with_stand_in(&payload_of(append("large"), b"more"), &refusal("large"));
+    assert_eq!(replaced, Some(payload_of(refusal("large").stand_in(), b"")));
 }

@@ -178,7 +178,7 @@ async fn put_in_parts(
     client.complete_upload(&upload, Completion::new(parts)).await
 }
 
-async fn connect(cluster: &Cluster, rng: &mut Rng) -> Client {
+pub(crate) async fn connect(cluster: &Cluster, rng: &mut Rng) -> Client {
     connect_as(cluster, TOKEN, rng).await
 }
 
