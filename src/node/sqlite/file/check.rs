@@ -9,12 +9,13 @@ use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension, Row};
 
 use crate::DiskResult;
 use crate::sqlite::catalog::{self, Kind, OWN_TABLE, Object, Storage, quoted};
+use crate::sqlite::functions::volatile_functions;
 use crate::sqlite::machine::with_schema;
 use crate::sqlite::pages::with_suffix;
 use crate::sqlite::rules::MODULES;
 use crate::sqlite::schema_check::{check_beside_search_tables, check_rowid_has_name};
 use crate::sqlite::session::Session;
-use crate::sqlite::tokens::tokens;
+use crate::sqlite::tokens::{Token, tokens};
 use crate::sqlite::value::MAX_VALUE_BYTES;
 
 /// Copies `source` to `copy`, and checks the copy. Returns the file's version: the number of
@@ -45,6 +46,7 @@ pub(super) fn copy_and_check(source: &Path, copy: &Path, migrations: &[&str]) ->
     // Check the data.
     objects.iter().try_for_each(|object| recompute_indexes(db, object))?;
     check_integrity(db)?;
+    objects.iter().try_for_each(|object| check_constraints(db, object))?;
     check_row_sizes(db)?;
     session.check_foreign_keys()?;
     objects.iter().try_for_each(|object| check_rowids(db, object))?;
@@ -203,13 +205,68 @@ fn check_row_sizes(db: &Connection) -> DiskResult {
 }
 
 fn check_integrity(db: &Connection) -> DiskResult {
-    // Ignore `CHECK` constraints, because one may depend on the time at which its row was written.
+    // Leave the `CHECK` constraints to `check_constraints`.
     db.pragma_update(None, "ignore_check_constraints", true)?;
     let report: String = db.query_row("PRAGMA integrity_check(1)", [], |row| row.get(0))?;
     if report == "ok" {
         return Ok(());
     }
     Err(format!("it is corrupted ({}): repair it with `sqlite3`", report.replace('\n', " ")).into())
+}
+
+/// Rejects a table with a row that violates a `CHECK` constraint.
+///
+/// A constraint that uses the time or a random number need hold only when its row is written.
+/// SQLite evaluates all constraints of a table or none, so such a table is skipped.
+fn check_constraints(db: &Connection, object: &Object) -> DiskResult {
+    if object.kind != Kind::Table {
+        return Ok(());
+    }
+    let constraints = tokens_of_constraints(&object.sql);
+    if constraints.is_empty() || uses_time_or_chance(&constraints) {
+        return Ok(());
+    }
+
+    let name = &object.name;
+    db.pragma_update(None, "ignore_check_constraints", false)?;
+    let reports: Vec<String> = catalog::describe(db, "quick_check", name, |row| row.get(0))
+        .map_err(|error| format!("a `CHECK` constraint of `{name}` fails: {error}"))?;
+    if reports == ["ok"] {
+        return Ok(());
+    }
+    Err(format!("a row of `{name}` violates a `CHECK` constraint: correct or delete it").into())
+}
+
+/// Returns the tokens of all `CHECK (...)` clauses in the definition of a table.
+fn tokens_of_constraints(sql: &str) -> Vec<Token<'_>> {
+    let mut found = Vec::new();
+    let mut rest = tokens(sql);
+    while rest.any(|token| token.is("CHECK")) {
+        // The clause ends with the parenthesis that matches its first one.
+        let mut depth = 0;
+        for token in rest.by_ref() {
+            found.push(token);
+            if token.is("(") {
+                depth += 1;
+            } else if token.is(")") {
+                depth -= 1;
+            }
+            if depth == 0 {
+                break;
+            }
+        }
+    }
+    found
+}
+
+/// Returns whether an expression may use the current time or a random number. A date function can
+/// get `'now'` from a column, so each call of one counts.
+fn uses_time_or_chance(expression: &[Token<'_>]) -> bool {
+    // Without a parenthesis, a name such as `date` is a column.
+    let is_call = |pair: &[Token<'_>]| pair[0].names_any(volatile_functions()) && pair[1].is("(");
+    let is_keyword =
+        |token: &Token<'_>| token.is_any(&["CURRENT_DATE", "CURRENT_TIME", "CURRENT_TIMESTAMP"]);
+    expression.windows(2).any(is_call) || expression.iter().any(is_keyword)
 }
 
 /// Rejects a table whose rowid cannot be read, or that contains the largest possible rowid. After

@@ -25,7 +25,8 @@ use tokio::sync::mpsc;
 
 use self::scratch::Scratch;
 use super::machine::{FILE, SqliteMachine};
-use super::{Schema, Sqlite, catalog};
+use super::pages::with_suffix;
+use super::{Schema, Sqlite, catalog, functions};
 use crate::backup::on_thread;
 use crate::{DiskMachine, DiskResult, Node, NodeError, Restored};
 
@@ -62,7 +63,7 @@ impl<S: Schema> Node<Sqlite<S>> {
     ///
     /// # Errors
     /// [`Refused`](NodeError::Refused), with the state unchanged, if the file is not a database, is
-    /// corrupted, violates a foreign key, does not fit the migrations, or has something that cannot
+    /// corrupted, violates a constraint, does not fit the migrations, or has something that cannot
     /// be replicated. Otherwise it fails for the same reasons as [`import`](Self::import).
     pub async fn import_database(&self, file: impl AsRef<Path>) -> Result<Restored, NodeError> {
         self.restore_file(file.as_ref(), false).await
@@ -108,7 +109,9 @@ pub(super) fn read_file<S: Schema>(path: &Path, mut send: impl FnMut(&[u8]) -> b
     let directory = Scratch::new_in(&env::temp_dir()).map_err(|error| {
         format!("cannot use {}: {error}; set `TMPDIR` to another folder", env::temp_dir().display())
     })?;
-    let version = check::copy_and_check(path, &directory.path().join(FILE), S::MIGRATIONS)?;
+    let copy = directory.path().join(FILE);
+    let version = check::copy_and_check(path, &copy, S::MIGRATIONS)?;
+    drop_deleted_data(&copy)?;
 
     // Open the copy as a state machine, which can then be exported. Give it the newest edition, or
     // set of rules for applying entries, and commit that change.
@@ -163,9 +166,9 @@ pub(super) fn write_parts<S: Schema>(
     if catalog::version(&db)? == 0 {
         return Err("the cluster has no database before its first transaction".into());
     }
-    db.execute_batch("PRAGMA secure_delete = ON; PRAGMA journal_mode = DELETE")?;
     db.execute_batch(&format!("DROP TABLE {}", catalog::OWN_TABLE))?;
     drop(db);
+    drop_deleted_data(&copy)?;
 
     // Check again, because a program may have opened the old file in the meantime.
     check_replaceable(path)?;
@@ -175,6 +178,21 @@ pub(super) fn write_parts<S: Schema>(
     Ok(replace_durably(&File::open(&copy)?, &copy, path)?)
 }
 
+/// Rewrites a closed database without its unused space, which may still hold deleted data. The
+/// result is a single file, without a write-ahead log.
+fn drop_deleted_data(database: &Path) -> DiskResult {
+    let db = Connection::open(database)?;
+    // The schema's expressions may call the functions that jangada adds.
+    functions::install(&db, true)?;
+
+    // Unlike a plain `VACUUM`, this one keeps all rowids. The path is bound as bytes, because it
+    // need not be UTF-8, and is absolute, so that SQLite does not read it as a URI.
+    let compact = std::path::absolute(with_suffix(database, "-compact"))?;
+    db.execute("VACUUM INTO CAST(? AS TEXT)", [compact.as_os_str().as_encoded_bytes()])?;
+    db.close().map_err(|(_, error)| error)?;
+    Ok(fs::rename(compact, database)?)
+}
+
 /// Fails unless the path is free, or a regular file without a journal. SQLite would apply a
 /// leftover journal to the new file, and corrupt it.
 fn check_replaceable(path: &Path) -> DiskResult {
@@ -182,7 +200,7 @@ fn check_replaceable(path: &Path) -> DiskResult {
         return Err("it is not a regular file".into());
     }
     for suffix in ["-wal", "-journal"] {
-        let journal = super::pages::with_suffix(path, suffix);
+        let journal = with_suffix(path, suffix);
         if journal.try_exists()? {
             let why = "exists, so a program may be using this database: choose another name";
             return Err(format!("{} {why}", journal.display()).into());

@@ -1,6 +1,7 @@
 //! These tests convert database files, and check why one is refused.
 
 use bytes::Bytes;
+use jangada_machine::internal::to_backup;
 use rusqlite::Connection;
 
 use super::*;
@@ -61,6 +62,11 @@ fn a_file_that_no_cluster_could_have_written_is_refused_with_the_reason() {
         ("DROP TABLE tags", "it lacks `tags`"),
         ("ALTER TABLE tags ADD more", "more)` instead of `CREATE TABLE tags"),
         ("PRAGMA foreign_keys = OFF; DELETE FROM items", "FOREIGN KEY constraint failed in `tags`"),
+        (
+            "CREATE TABLE t (date CHECK (date > 0), at DEFAULT CURRENT_TIME);
+             PRAGMA ignore_check_constraints = ON; INSERT INTO t (date) VALUES (1), (0)",
+            "a row of `t` violates a `CHECK` constraint",
+        ),
         ("CREATE VIRTUAL TABLE r USING rtree(id, a, b)", "`r` is a virtual table"),
         ("CREATE INDEX by_day ON items (date(size))", "ordinary column"),
         ("INSERT INTO tags (rowid) VALUES (9223372036854775807)", "reserved rowid"),
@@ -82,6 +88,65 @@ fn a_file_that_no_cluster_could_have_written_is_refused_with_the_reason() {
         let error = parts_of(&file).unwrap_err();
         assert!(error.contains(reason), "{change}: {error}");
     }
+}
+
+#[test]
+fn a_constraint_on_the_time_need_not_hold_any_longer() {
+    for condition in ["due > CURRENT_DATE", "(1) AND due > DATE ('now')", "random() IS NULL"] {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("shop.db");
+        let tables = format!(
+            "CREATE TABLE valid (a CHECK (a > 0)); INSERT INTO valid VALUES (1);
+             CREATE TABLE old (due CHECK (due != ''), CHECK ({condition}));
+             PRAGMA ignore_check_constraints = ON; INSERT INTO old VALUES ('1969-01-01')"
+        );
+        Connection::open(&file).unwrap().execute_batch(&format!("{SCHEMA} {tables}")).unwrap();
+        assert!(parts_of(&file).is_ok(), "{condition}");
+    }
+}
+
+const SECRET: &str = "the deleted secret";
+/// Leaves `SECRET` in a free page and within a page that is in use, and a gap in the rowids.
+const DELETIONS: &str = "PRAGMA secure_delete = OFF; CREATE TABLE notes (text);
+    INSERT INTO notes VALUES ('the deleted secret'), ('kept');
+    INSERT INTO notes VALUES (printf('%.20000c', 'x') || 'the deleted secret');
+    DELETE FROM notes WHERE text != 'kept'";
+
+fn has_secret(bytes: &[u8]) -> bool {
+    bytes.windows(SECRET.len()).any(|it| it == SECRET.as_bytes())
+}
+
+#[test]
+fn an_import_leaves_out_deleted_data_and_keeps_the_rowids() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("shop.db");
+    Connection::open(&file).unwrap().execute_batch(&format!("{SCHEMA} {DELETIONS}")).unwrap();
+    assert!(has_secret(&fs::read(&file).unwrap()));
+
+    let parts = parts_of(&file).unwrap();
+    assert!(!has_secret(&parts.concat()));
+
+    write_parts::<Shop>(parts.into_iter().map(Ok), &file).unwrap();
+    let db = Connection::open(&file).unwrap();
+    assert_eq!(db.query_row("SELECT rowid FROM notes", [], |row| row.get(0)), Ok(2));
+}
+
+/// Release 0.1.2 did not overwrite what it deleted.
+#[test]
+fn an_export_leaves_out_deleted_data() {
+    let folder = tempfile::tempdir().unwrap();
+    let db = Connection::open(folder.path().join(crate::sqlite::machine::FILE)).unwrap();
+    db.execute_batch(&format!("{SCHEMA} {DELETIONS}")).unwrap();
+    drop(db);
+    let mut machine = SqliteMachine::<Shop>::open(folder.path()).unwrap();
+    machine.raise_edition().unwrap();
+    machine.commit(&[]).unwrap();
+    let parts = Vec::from_iter(to_backup(&machine, 1).unwrap().skip(1).map(Result::unwrap));
+    assert!(has_secret(&parts.concat()));
+
+    let exported = folder.path().join("exported.db");
+    write_parts::<Shop>(parts.into_iter().map(Ok), &exported).unwrap();
+    assert!(!has_secret(&fs::read(&exported).unwrap()));
 }
 
 #[test]
