@@ -47,8 +47,8 @@ pub struct LogSummary {
     /// The index ranges of the entries that can be read, ascending.
     entries: Vec<RangeInclusive<u64>>,
     last_entry: Option<Position>,
-    /// The index and the members of the last configuration entry.
-    members: Option<(Index, Vec<ServerId>)>,
+    /// The index and the members of each configuration entry that was not overwritten, ascending.
+    configurations: Vec<(Index, Vec<ServerId>)>,
     records: u64,
     /// The runs of corrupted records in the middle of the log, which valid records follow.
     holes: Vec<Hole>,
@@ -105,7 +105,8 @@ impl LogSummary {
         let meta = self.snapshot.as_ref().map(|snapshot| &snapshot.meta);
         let in_snapshot = meta.map(|meta| (meta.last_included.index, meta.configuration.members()));
         // Of the two configurations, the one with the higher index is the latest.
-        let (_, members) = self.members.clone().max(in_snapshot).unwrap_or_default();
+        let in_log = self.configurations.last().cloned();
+        let (_, members) = in_log.max(in_snapshot).unwrap_or_default();
         members
     }
 
@@ -207,6 +208,7 @@ impl LogSummary {
                 line.text = format!("{}{in_log}{log}; {vote}", describe(&snapshot));
                 if !keep_log {
                     self.entries.clear();
+                    self.configurations.clear();
                     self.last_entry = None;
                 }
                 self.vote = Some(vote);
@@ -232,6 +234,9 @@ impl LogSummary {
         mut line: LogDumpLine,
         on_line: &mut impl FnMut(&LogDumpLine),
     ) {
+        // The record's entries replace all others from `first` on.
+        self.configurations.retain(|(index, _)| *index < first);
+
         let mut last = first.0.saturating_sub(1);
         for entry in entries.iter() {
             last += 1;
@@ -249,7 +254,7 @@ impl LogSummary {
             };
             line.text = match &entry.payload {
                 Payload::Configuration(members) => {
-                    self.members = Some((Index(last), members.members()));
+                    self.configurations.push((Index(last), members.members()));
                     members.to_string()
                 }
                 Payload::NoOp | Payload::Command(_) => String::new(),
@@ -257,8 +262,7 @@ impl LogSummary {
             on_line(&line);
         }
 
-        // The record's entries replace all others from `first` on. Merge their range with the
-        // ranges that it touches or overlaps.
+        // Merge the range of the new entries with the ranges that it touches or replaces.
         let mut start = first.0;
         while let Some(merged) =
             self.entries.pop_if(|range| range.end().saturating_add(1) >= first.0)

@@ -278,6 +278,23 @@ fn script(durable: usize) -> (Log, Vec<State>) {
 }
 
 #[test]
+fn summary_forgets_an_overwritten_configuration() {
+    let configuration = |count| {
+        let entry = Entry { term: Term(1), payload: Payload::Configuration(members(count).into()) };
+        Entries::from_iter([entry])
+    };
+    let mut log = new_log();
+    log.save_vote(Term(2), None);
+    log.append(Index(1), configuration(4));
+    log.append(Index(2), configuration(5));
+    log.append(Index(2), entries(2, &[""]));
+    log.sync(ms(0));
+
+    let (summary, _) = super::summary::summarize(&log.disk, &identity(), &SMALL, |_| {});
+    assert_eq!(summary.members(), members(4).members());
+}
+
+#[test]
 fn reopened_log_has_all_writes() {
     let (log, states) = script(SCRIPT.len());
     assert!(log.disk.files.len() > 2, "several segments");
