@@ -442,7 +442,7 @@ fn settings_of(store: &FileStore, locks: &[ArchivedFile]) -> StoreSettings {
         is_complete: true,
     };
 
-    // Query the store for each kind of setting. Buckets may take several pages.
+    // Query the store for each kind of setting. Uploads and buckets may take several pages.
     let mut queries = vec![
         Query::AccessKeys { id: None },
         Query::Tokens { known: None },
@@ -456,6 +456,13 @@ fn settings_of(store: &FileStore, locks: &[ArchivedFile]) -> StoreSettings {
             Ok(Answer::Tokens { tokens, .. }) => settings.credentials.tokens = tokens,
             Ok(Answer::Revocations(all)) => settings.revocations = all.into_iter().collect(),
             Ok(Answer::Multiparts(page)) => {
+                if page.more
+                    && let Some(last) = page.uploads.last()
+                {
+                    let mut selection = Selection::new("");
+                    selection.after = Some(last.upload.name.clone());
+                    queries.push(Query::Multiparts { selection, after_id: Some(last.upload.id) });
+                }
                 settings.uploads.extend(page.uploads.into_iter().map(|it| it.upload.name));
             }
             Ok(Answer::Buckets { buckets, more }) => {

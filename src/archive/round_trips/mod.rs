@@ -19,7 +19,7 @@ use jangada_client::Error;
 use jangada_client::internal::api::ArchiveStatus;
 use jangada_engine::internal::prelude::*;
 use jangada_engine::{Client, ClockKind, Replica, ReplicaOptions, run};
-use jangada_files::{Attributes, FeatureLevel, FileStore};
+use jangada_files::{Attributes, FeatureLevel, FileStore, MAX_LISTING};
 use jangada_net::internal::lock;
 use jangada_raft::{Configuration, PersistentState, ServerId};
 use jangada_storage::internal::ServerDisk;
@@ -204,4 +204,18 @@ async fn restore(point: &Point) -> Contents {
 
 fn in_virtual_time(test: impl Future<Output = ()> + 'static) {
     run(ClockKind::Virtual, test).unwrap();
+}
+
+#[test]
+fn a_point_names_more_unfinished_uploads_than_one_page_has() {
+    in_virtual_time(async {
+        let cluster = Cluster::start("all for 1d").await;
+        // The first page ends between two uploads with the same name.
+        for _ in 0..=MAX_LISTING {
+            cluster.client.begin_multipart("same", Attributes::default()).await.unwrap();
+        }
+
+        let files = cluster.point().await.files("", &|_| {}).await.unwrap();
+        assert_eq!(files.settings.unwrap().uploads.len(), MAX_LISTING + 1);
+    });
 }
