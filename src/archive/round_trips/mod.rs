@@ -209,7 +209,8 @@ fn in_virtual_time(test: impl Future<Output = ()> + 'static) {
 #[test]
 fn a_point_names_more_unfinished_uploads_than_one_page_has() {
     in_virtual_time(async {
-        let cluster = Cluster::start("all for 1d").await;
+        let mut cluster = Cluster::start("all for 1d").await;
+        cluster.put("file", 10).await;
         // The first page ends between two uploads with the same name.
         for _ in 0..=MAX_LISTING {
             cluster.client.begin_multipart("same", Attributes::default()).await.unwrap();
