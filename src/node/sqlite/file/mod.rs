@@ -185,11 +185,16 @@ fn drop_deleted_data(database: &Path) -> DiskResult {
     // The schema's expressions may call the functions that jangada adds.
     functions::install(&db, true)?;
 
+    // `VACUUM` keeps `sqlite_sequence` only if some table has an `AUTOINCREMENT` column.
+    db.execute_batch("CREATE TABLE _jangada_sequence (id INTEGER PRIMARY KEY AUTOINCREMENT)")?;
+
     // Unlike a plain `VACUUM`, this one keeps all rowids. The path is bound as bytes, because it
     // need not be UTF-8, and is absolute, so that SQLite does not read it as a URI.
     let compact = std::path::absolute(with_suffix(database, "-compact"))?;
     db.execute("VACUUM INTO CAST(? AS TEXT)", [compact.as_os_str().as_encoded_bytes()])?;
-    db.close().map_err(|(_, error)| error)?;
+    drop(db);
+
+    Connection::open(&compact)?.execute_batch("DROP TABLE _jangada_sequence")?;
     Ok(fs::rename(compact, database)?)
 }
 
