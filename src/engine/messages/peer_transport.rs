@@ -33,8 +33,8 @@ pub trait PeerTransport: Send + Sync {
         false
     }
 
-    /// Does the same as [`is_receiving`](Self::is_receiving), but only for the chunks of a snapshot,
-    /// if the transport can tell them from other messages.
+    /// Does the same as [`is_receiving`](Self::is_receiving), but only for the chunks of a
+    /// snapshot, if the transport can tell them from other messages.
     #[doc(hidden)]
     fn is_receiving_bulk(&self, from: ServerId, within: Duration) -> bool {
         self.is_receiving(from, within)

@@ -182,7 +182,7 @@ pub fn command_of(payload: &Bytes) -> Option<Command> {
     Some(request.command)
 }
 
-/// Returns a payload that has the [stand-in](super::declined) for `refusal` in place of this
+/// Returns a payload that has the stand-in for `refusal` (see `declined.rs`) in place of this
 /// payload's command. The envelope, the session, the serial number and the idempotency key stay the
 /// same. Returns `None` if the payload is not a request.
 pub fn with_stand_in(payload: &Bytes, refusal: &Refusal) -> Option<Bytes> {

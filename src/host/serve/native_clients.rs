@@ -157,7 +157,7 @@ pub(super) fn verify_appends(
 /// Runs the `queries` that verify an append, and returns the payload to propose.
 ///
 /// If a file is corrupted beyond repair, that payload is a stand-in, which only logs the refusal.
-/// An earlier attempt of the same request may have succeeded, and the store then repeats its answer.
+/// If an earlier attempt of the same request has succeeded, the store repeats that answer instead.
 async fn verified(
     server: &ReplicaHandle,
     payload: Bytes,
