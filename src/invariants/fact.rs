@@ -93,6 +93,16 @@ pub enum Fact<'a> {
         /// The number of the last durable write.
         write: u64,
     },
+    /// A server holds a message back until its vote is durable. Unless the message is lost in the
+    /// meantime, it is then reported as [sent](Self::Sent).
+    Held {
+        /// The sender.
+        server: ServerId,
+        /// The receiver.
+        to: ServerId,
+        /// The message, without its entries or snapshot data.
+        message: Message,
+    },
     /// A server sent a message.
     Sent {
         /// The sender.
@@ -305,6 +315,7 @@ impl Fact<'_> {
             | Self::Reset { server, .. }
             | Self::Restored { server, .. }
             | Self::Durable { server, .. }
+            | Self::Held { server, .. }
             | Self::Sent { server, .. }
             | Self::Became { server, .. }
             | Self::Committed { server, .. }

@@ -4,7 +4,7 @@
 pub use crate::blackbox::folder::{RingFile, RingFolder};
 #[cfg(any(test, feature = "fuzzing"))]
 pub use crate::blackbox::fuzzing::fuzz;
-pub use crate::blackbox::join::replay_watched;
+pub use crate::blackbox::join::{replay_facts, replay_watched};
 pub use crate::blackbox::record::Payloads;
 pub use crate::fact::{DiskState, EntryDigest, Fact};
 pub use crate::history::lock_calls::{LockAnswer, LockCall, LockOperation, LockOutcome};

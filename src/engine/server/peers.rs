@@ -164,6 +164,7 @@ impl Server {
                 self.outbox.pop_front();
             }
             self.outbox.push_back((to, message));
+            self.recorder.report(&Fact::Held { server: self.id, to, message });
             self.report_usage("messages behind a vote", self.outbox.len(), MAX_OUTBOX);
             return;
         }

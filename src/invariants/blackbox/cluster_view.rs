@@ -39,6 +39,8 @@ use crate::monitor::Monitor;
 /// By how much the wall clocks of two servers may differ, in nanoseconds.
 pub(super) const SKEW: u64 = 1_000_000_000;
 
+pub(super) type FactWatcher<'a> = &'a mut dyn FnMut(&Fact<'_>);
+
 /// The state that the replays of all servers share.
 #[derive(Default)]
 pub(super) struct ClusterView<'a> {
@@ -66,6 +68,8 @@ pub(super) struct ClusterView<'a> {
     /// The number of messages sent so far.
     pub(super) messages: u64,
     trace: Option<&'a mut dyn Write>,
+    /// Gets every fact, with its real indexes, also those of muted servers.
+    pub(super) fact_watcher: Option<FactWatcher<'a>>,
     pub(super) trace_failed: Option<std::io::Error>,
     /// The current time of the replay, in nanoseconds of Unix time.
     pub(super) wall: u64,
@@ -360,6 +364,10 @@ impl<'a> ClusterView<'a> {
 
     /// Takes a fact from a server, and passes it to the monitor unless the server is muted.
     pub(super) fn tell(&mut self, fact: &Fact<'_>) {
+        if let Some(watcher) = &mut self.fact_watcher {
+            watcher(fact);
+        }
+
         // Remember each sent message, so that its receipt can be matched with it.
         if let Fact::Sent { server, to, message } = fact {
             self.messages += 1;

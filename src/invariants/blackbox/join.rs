@@ -31,7 +31,7 @@ use std::io::Write;
 use jangada_raft::internal::prelude::*;
 use jangada_raft::{Index, Message, Node, ServerId, Term, Time};
 
-use super::cluster_view::{ClusterView, SKEW};
+use super::cluster_view::{ClusterView, FactWatcher, SKEW};
 use super::file::Header;
 use super::lookahead::Lookahead;
 use super::reader::{Event, Gap, Recording, RecordingError, Stream};
@@ -96,6 +96,26 @@ pub fn replay_watched(
     trace: Option<&mut dyn Write>,
     watch: &mut dyn FnMut(Time, &Node, Time),
 ) -> Result<Report, RecordingError> {
+    run_replay(recordings, trace.map(|trace| trace as _), watch, None)
+}
+
+/// Replays the recordings like [`replay`], and calls `watch` with each fact that a server reports.
+///
+/// # Errors
+/// If the recordings do not belong together, or cannot be read.
+pub fn replay_facts(
+    recordings: &[Recording],
+    watch: &mut dyn FnMut(&Fact<'_>),
+) -> Result<Report, RecordingError> {
+    run_replay(recordings, None, &mut |_, _, _| {}, Some(watch))
+}
+
+fn run_replay<'a>(
+    recordings: &[Recording],
+    trace: Option<&'a mut dyn Write>,
+    watch: &mut dyn FnMut(Time, &Node, Time),
+    fact_watcher: Option<FactWatcher<'a>>,
+) -> Result<Report, RecordingError> {
     let servers = distinct_servers(recordings)?;
     let mut participants =
         recordings.iter().map(Participant::new).collect::<Result<Vec<_>, _>>()?;
@@ -110,7 +130,8 @@ pub fn replay_watched(
         .collect();
 
     let new_servers = mark_new_servers(&mut participants);
-    let cluster_view = ClusterView::new(servers, trace, begun);
+    let mut cluster_view = ClusterView::new(servers, trace, begun);
+    cluster_view.fact_watcher = fact_watcher;
     let mut join = Join {
         participants,
         waiting,

@@ -362,6 +362,7 @@ impl NodeReplayer {
             // Like the server, hold messages back until the vote or the recovery is durable.
             Effect::Send { to, message } if self.blocking_write.is_some() => {
                 self.outbox.push((*to, *message));
+                cluster.tell(&Fact::Held { server, to: *to, message: *message });
             }
             Effect::Send { to, message } => {
                 cluster.tell(&Fact::Sent { server, to: *to, message: *message });

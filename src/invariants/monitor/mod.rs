@@ -180,6 +180,8 @@ impl Monitor {
                 // one, so count the copies of the acknowledged entries again.
                 if recovered { self.acknowledged_is_kept.check(cluster) } else { Ok(()) }
             }
+            // The message is checked when it is sent.
+            Fact::Held { .. } => Ok(()),
             Fact::Sent { server: id, to, ref message } => {
                 stable_storage::sent(server, to, message)?;
                 self.one_vote_a_term.sent(id, to, message)
