@@ -41,6 +41,7 @@ test_program() {
         [[ $* == *released_folders* ]] || { wants go && PATH=$PWD/target/tools/go/bin:$PATH; }
         ;;
     http) wants curl sse ;;
+    specification) needs quint ;;
     esac
     cargo_test --test "$@"
 }

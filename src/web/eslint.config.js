@@ -19,5 +19,8 @@ export default [
       "prefer-const": "error",
     },
   },
-  { files: ["tests/page/**", "src/web/bundle.js"], languageOptions: { globals: globals.node } },
+  {
+    files: ["tests/page/**", "tests/specification/**", "src/web/bundle.js"],
+    languageOptions: { globals: globals.node },
+  },
 ];
