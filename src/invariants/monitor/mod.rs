@@ -136,8 +136,9 @@ impl Monitor {
         let server = &mut cluster.servers[place];
         match *fact {
             Fact::Started { ref disk, .. } => self.start(place, disk),
-            // `observe` has already handled this fact, by switching off all checks.
-            Fact::Salvaged { .. } => Ok(()),
+            // `observe` has already handled a salvage, by switching off all checks. A held message
+            // is checked when it is sent.
+            Fact::Salvaged { .. } | Fact::Held { .. } => Ok(()),
             // The server stops reporting its facts. The monitor would not see it step down, so it
             // no longer treats the server as a leader.
             Fact::Unobserved { .. } => {
@@ -180,8 +181,6 @@ impl Monitor {
                 // one, so count the copies of the acknowledged entries again.
                 if recovered { self.acknowledged_is_kept.check(cluster) } else { Ok(()) }
             }
-            // The message is checked when it is sent.
-            Fact::Held { .. } => Ok(()),
             Fact::Sent { server: id, to, ref message } => {
                 stable_storage::sent(server, to, message)?;
                 self.one_vote_a_term.sent(id, to, message)
