@@ -223,19 +223,21 @@ fn snapshot_on_a_slow_link_delays_no_heartbeat() {
     assert!(latest < Duration::from_millis(20), "a heartbeat took {latest:?}");
 }
 
+/// Returns the settings of one of two servers, whose link carries 200 kB a second.
+fn on_narrow_link(id: u64) -> PeersConfig {
+    let mut config = server(id, 2);
+    let narrow = SimTransport { bytes_per_second: Some(200_000), ..SimTransport::default() };
+    config.transport = std::sync::Arc::new(narrow);
+    config
+}
+
 /// A follower postpones the retries for a snapshot's parts only while one of them may be arriving.
 #[test]
 fn only_the_bulk_lane_counts_as_bringing_a_chunk() {
     let mut sim = simulation(4);
-    let slow = |id| {
-        let mut config = server(id, 2);
-        let narrow = SimTransport { bytes_per_second: Some(200_000), ..SimTransport::default() };
-        config.transport = std::sync::Arc::new(narrow);
-        config
-    };
     let within = Duration::from_millis(150);
     sim.client(host(2), async move {
-        let peers = start(slow(2), EventLog::default()).await;
+        let peers = start(on_narrow_link(2), EventLog::default()).await;
         let is_receiving_bulk = || peers.is_receiving_bulk(ServerId(1), within);
         until("entries arrive", 3 * SECOND, || peers.is_receiving(ServerId(1), within)).await;
         assert!(!is_receiving_bulk());
@@ -243,7 +245,7 @@ fn only_the_bulk_lane_counts_as_bringing_a_chunk() {
         Ok(())
     });
     sim.host(host(1), move || async move {
-        let peers = start(slow(1), EventLog::default()).await;
+        let peers = start(on_narrow_link(1), EventLog::default()).await;
         until("connected", SECOND, || peers.is_connected(ServerId(2))).await;
         peers.send(ServerId(2), heartbeat(1), entries(1, 1 << 20));
         tokio::time::sleep(SECOND).await;
@@ -259,16 +261,10 @@ fn only_the_bulk_lane_counts_as_bringing_a_chunk() {
 fn both_ends_know_that_a_large_message_is_on_its_way() {
     let mut sim = simulation(4);
     let log = EventLog::default();
-    let slow = |id| {
-        let mut config = server(id, 2);
-        let narrow = SimTransport { bytes_per_second: Some(200_000), ..SimTransport::default() };
-        config.transport = std::sync::Arc::new(narrow);
-        config
-    };
     let within = Duration::from_millis(150);
     let receiver_log = log.clone();
     sim.client(host(2), async move {
-        let peers = start(slow(2), receiver_log).await;
+        let peers = start(on_narrow_link(2), receiver_log).await;
         let is_receiving = || peers.is_receiving(ServerId(1), within);
         until("it begins to arrive", 3 * SECOND, is_receiving).await;
         for _ in 0..300 {
@@ -280,7 +276,7 @@ fn both_ends_know_that_a_large_message_is_on_its_way() {
         Ok(())
     });
     sim.client(host(1), async move {
-        let peers = start(slow(1), EventLog::default()).await;
+        let peers = start(on_narrow_link(1), EventLog::default()).await;
         until("connected", SECOND, || peers.is_connected(ServerId(2))).await;
         let is_sending = || peers.is_sending(ServerId(2), within);
         peers.send(ServerId(2), heartbeat(1), entries(1, 100));
