@@ -203,6 +203,8 @@ catalogue! {
     LetsGoOfTheMajority: "raft", "thesis 4.2", "liveness";
     /// A server that lost its disk counts for commits and reads before it is recovered.
     CountsRecoveringServers: "raft", "FAST 2018; TRAPS 45", "acknowledged_is_kept";
+    /// A reinitialized server votes for a candidate with an empty log after the first election.
+    ReinitializedServerVotes: "raft", "jangada 52a9c40a; TRAPS 45", "a test";
     /// A leader accepts writes after it has sent TimeoutNow to its successor.
     TakesWritesWhileHandingOver: "raft", "hashicorp 62eaa1c; TRAPS 63", "liveness";
     /// A leader steps down when it has sent TimeoutNow, whether or not its successor is elected.

@@ -13,10 +13,10 @@ pub mod prelude {
     pub use crate::configuration::ConfigurationExt as _;
     pub use crate::ids::ServerIdExt as _;
     pub use crate::machine_name::MachineNameExt as _;
+    pub use crate::node::bootstrap::NodeBootstrapExt as _;
     pub use crate::node::busy_links::NodeBusyLinksExt as _;
     pub use crate::node::inspect::NodeInspectExt as _;
     pub use crate::node::manual_control::NodeManualControlExt as _;
-    pub use crate::node::rejoin::NodeRejoinExt as _;
     pub use crate::persistent_state::PersistentStateExt as _;
     pub use crate::status::RoleKindExt as _;
 }

@@ -115,8 +115,8 @@
 //! nor counts towards a quorum until it has *recovered*. To recover, the server asks the leader to
 //! append an entry, and waits until the others have committed that entry and its own disk has
 //! stored it. A server that joins for the first time takes the same path, and so does one that is
-//! initialized again by mistake. A server whose disk was rolled back to an older copy cannot notice
-//! the rollback itself, so its leader detects it (`rollback.rs`).
+//! initialized again by mistake (`bootstrap.rs`). A server whose disk was rolled back to an older
+//! copy cannot notice the rollback itself, so its leader detects it (`rollback.rs`).
 //!
 //! **Snapshots (7, `install.rs`).** Every server compacts its own log, but keeps the newest
 //! entries. A follower that needs compacted entries is offered the leader's snapshot with every

@@ -26,8 +26,8 @@ pub struct PersistentState {
     /// counts towards a quorum until the other servers have committed a new entry without its help,
     /// and it has stored that entry.
     ///
-    /// As an exception, an initial member with this mark votes in the cluster's first election, in
-    /// which all logs are empty.
+    /// As an exception, an initial member with this mark votes in the cluster's first election,
+    /// which is that of term 1, and in which all logs are empty.
     pub recovering: bool,
 }
 

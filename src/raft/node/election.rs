@@ -12,12 +12,12 @@
 //!
 //! A server is *recovering* if its disk was formatted, so that it has forgotten its votes. It
 //! normally neither votes nor campaigns. The exception is the election that *bootstraps* a new
-//! cluster, in which all disks are empty. `rejoin.rs` has those rules.
+//! cluster, in which all disks are empty. `bootstrap.rs` has those rules.
 
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
 
-use super::rejoin::NodeRejoinExt;
+use super::bootstrap::NodeBootstrapExt;
 use super::role::Role;
 use super::{Context, Node};
 use crate::{
@@ -267,8 +267,7 @@ impl Node {
         let Role::PreCandidate(campaign) = &self.role else { return };
         let forced = campaign.forced;
         let is_eligible = if self.may_bootstrap() {
-            // A majority is not enough to bootstrap. Every voter must have granted its pre-vote, or
-            // have been silent until the election timeout.
+            // A majority is not enough to bootstrap, because another voter may have entries.
             self.is_unopposed(campaign, context.now)
         } else {
             self.may_campaign()

@@ -10,6 +10,7 @@
 //! an entry of `docs/traps.md`. Code under `is_on(Bug::..)` is a deliberate bug, which tests enable
 //! to show that they detect it.
 
+pub(crate) mod bootstrap;
 pub(crate) mod busy_links;
 mod election;
 mod failover;
@@ -21,7 +22,7 @@ pub(crate) mod membership;
 pub(crate) mod progress;
 mod promise;
 mod read;
-pub(crate) mod rejoin;
+mod rejoin;
 mod replication;
 pub(crate) mod role;
 mod rollback;

@@ -14,63 +14,16 @@
 //! Each run of a recovering server is an *incarnation* with a random ID, called `life`. The leader
 //! appends a separate recovery entry for each incarnation.
 //!
-//! # Bootstrapping
-//!
-//! To *bootstrap* a cluster is to elect its first leader from among its *initial members*. An
-//! operator prepares the disk of each initial member with `jangada init`, but may also run that
-//! command again after losing a disk. Such a *reinitialized* server cannot tell from its own disk
-//! whether the cluster is new. So `jangada init` always marks the disk as recovering.
-//!
-//! A new cluster has no leader to recover from, so its first election needs an exception. The
-//! exception must not let reinitialized servers bootstrap a second cluster. The *pre-vote*, a trial
-//! election that changes no term, shows whether the cluster is really new:
-//!
-//! 1. A recovering initial member with an empty log may ask for pre-votes. It also grants them to
-//!    other servers with empty logs. A member that has entries refuses.
-//! 2. After a majority has granted its pre-votes, the server waits until all voters have replied or
-//!    its election timer fires. If any of them has refused, it does not bootstrap.
-//! 3. Otherwise, the server starts the real election. The cluster is new, so neither the candidate
-//!    nor the servers that vote for it have anything to recover.
-//!
-//! An election skips the pre-vote if pre-vote is off, or if the candidate was told to start it.
-//! Recovering servers never vote in such an election.
-//!
-//! The outcome depends on how many initial members have entries on disk:
-//!
-//! - None: a majority elects the first leader, and does not need the other members. Members that
-//!   start late then recover through that majority.
-//! - A majority: no server with an empty log can win the pre-vote. A reinitialized server recovers
-//!   like any other.
-//! - A minority, because the others have left the cluster or never started: the servers with empty
-//!   logs are a majority. Rule 2 stops them, as long as one member with entries is reachable.
-//!
-//! # Limits
-//!
 //! These rules assume that no message from before the loss of the disk is still in flight. In
 //! practice, a connection closes when its process exits, or when nothing has arrived on it for some
-//! seconds.
-//!
-//! A second cluster can still be bootstrapped by mistake in these cases:
-//!
-//! - None of the initial members that have entries can be reached.
-//! - The only initial member is initialized again.
-//! - A server took part in the first election, but never received an entry. Its log is empty, but
-//!   it is no longer recovering, so rule 2 does not apply to it. It can win an election with the
-//!   votes of reinitialized servers, even if a member with entries refuses.
-//!
-//! A server that starts late cannot be distinguished from a reinitialized one. So it cannot replace
-//! an initial member that fails before the late server has recovered.
+//! seconds. `bootstrap.rs` has the exception that lets a new cluster elect its first leader.
 
-use easy_ext::ext;
 use serde::{Deserialize, Serialize};
 
-use super::role::{Campaign, Follower, Role};
+use super::role::{Follower, Role};
 use super::{Context, Node};
 use crate::node::progress::QuorumStatus;
-use crate::{
-    Configuration, Effect, Index, Position, Rejoin, RejoinReply, RequestVote, ServerId, Ticket,
-    Time,
-};
+use crate::{Configuration, Effect, Index, Position, Rejoin, RejoinReply, ServerId, Ticket};
 
 /// The progress of a server's recovery.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
@@ -94,27 +47,6 @@ impl Recovery {
 }
 
 impl Node {
-    /// Returns whether this recovering server may grant `request` in order to bootstrap the
-    /// cluster. Both servers' logs must be empty. A real vote ends this server's recovery, so it
-    /// goes only to a candidate that has won the pre-vote. Only such a candidate knows that a
-    /// majority has empty logs.
-    pub(super) fn may_bootstrap_with(&self, request: &RequestVote) -> bool {
-        // All servers have the same options. So with pre-vote on, a candidate that asks for a real
-        // vote has won the pre-vote, unless it was told to start the election (`forced`).
-        let has_won_pre_vote = self.options.pre_vote && request.forced.is_none();
-        self.may_bootstrap()
-            && request.last_log == Position::default()
-            && (request.pre_vote || has_won_pre_vote)
-    }
-
-    /// Returns whether no voter opposes bootstrapping the cluster: each one has either granted its
-    /// pre-vote, or has not replied within the election timeout.
-    pub(super) fn is_unopposed(&self, campaign: &Campaign, now: Time) -> bool {
-        let has_timed_out = now >= campaign.election_deadline;
-        let voters = self.log.configuration().voters();
-        voters.into_iter().all(|voter| campaign.vote_of(voter).unwrap_or(has_timed_out))
-    }
-
     /// Ends the recovery, if one is in progress. Called when the recovery entry is committed and
     /// stored, or when a majority of the initial members turns out to have empty logs.
     pub(super) fn end_recovery(&mut self, context: &mut Context<'_>) {
@@ -221,23 +153,5 @@ impl Node {
             // The reply tells the leader that this server is no longer recovering.
             self.reply_matched(context);
         }
-    }
-}
-
-/// Methods of [`Node`] for the other crates of the workspace. Not part of the public API.
-#[ext(NodeRejoinExt)]
-pub impl Node {
-    /// Returns whether this server may take part in bootstrapping the cluster: it is recovering,
-    /// its disk names it as an initial member, and its log is empty.
-    fn may_bootstrap(&self) -> bool {
-        let is_empty = self.log.last() == Position::default();
-        self.recovery.is_some() && is_empty && self.log.configuration().is_voter(self.id)
-    }
-
-    /// Returns whether this server ended its recovery by bootstrapping the cluster. Only meaningful
-    /// right after the recovery has ended. The other way to end it commits a recovery entry, which
-    /// raises the commit index above 0.
-    fn has_bootstrapped(&self) -> bool {
-        self.commit_index == Index(0)
     }
 }

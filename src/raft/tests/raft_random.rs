@@ -271,7 +271,7 @@ impl Schedule {
                 }
                 self.seen.remove(&one);
                 self.votes.retain(|(voter, _), _| *voter != one);
-                if self.below(2) == 0 && self.others_have_entries(one) {
+                if self.below(2) == 0 && self.most_have_heard_of_an_election(one) {
                     self.cluster.bootstrap_again(one, &self.founding);
                 } else {
                     self.join(one);
@@ -356,10 +356,11 @@ impl Schedule {
             .all(|it| majority(it.incoming()) && majority(it.outgoing()) && majority(it.target()))
     }
 
-    /// Whether a quorum of the initial members has entries, without this server.
-    fn others_have_entries(&self, id: ServerId) -> bool {
-        let has_log = |other| !self.cluster.server(other).disk.history().is_empty();
-        self.founding.reached_by_quorum(|other| other != id && has_log(other))
+    /// Whether a quorum of the initial members, without this server, has left term 0. Otherwise a
+    /// reinitialized server could help to bootstrap a second cluster.
+    fn most_have_heard_of_an_election(&self, id: ServerId) -> bool {
+        let has_left_term_0 = |other| self.cluster.server(other).disk.term > Term(0);
+        self.founding.reached_by_quorum(|other| other != id && has_left_term_0(other))
     }
 
     fn check(&mut self) {

@@ -6,6 +6,7 @@
 #[path = "../support/mod.rs"]
 mod support;
 
+mod bootstrap;
 mod clients;
 mod liveness;
 mod log;
