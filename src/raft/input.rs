@@ -131,6 +131,9 @@ pub enum Effect {
         entries: Range<usize>,
     },
     /// Append a [`Payload::NoOp`](super::Payload::NoOp).
+    ///
+    /// If an initial member may start as [`recovering`](super::PersistentState::recovering), the
+    /// messages that follow the no-op at index 1 must wait until that entry is on disk.
     AppendNoOp {
         /// The entry's term and index.
         position: Position,

@@ -361,6 +361,7 @@ pub impl Replica {
             // Inject no delay. `None` would stall the state machine.
             apply_delay: Some(Duration::ZERO),
             black_box: options.black_box,
+            holds_first_entry: true,
         });
         network.attach(id, AnyServer::Own(running.clone()));
 

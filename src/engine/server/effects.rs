@@ -141,11 +141,16 @@ impl Server {
     /// entry may use the reserved space of a full disk.
     fn append_own(&mut self, position: Position, payload: Payload) {
         self.disk_space.allow_reserve_until(position.index);
-        self.append(position.index, vec![Entry { term: position.term, payload }].into());
+        let write =
+            self.append(position.index, vec![Entry { term: position.term, payload }].into());
+        if self.holds_first_entry && position.index == Index(1) {
+            // Treat this write like a vote: the server sends no Raft message until it is durable.
+            self.vote = Some(write);
+        }
     }
 
     /// Writes `entries` to the log, starting at the index `first`.
-    fn append(&mut self, first: Index, entries: Entries) {
+    fn append(&mut self, first: Index, entries: Entries) -> WriteId {
         self.needs_sync = true;
 
         // Update what the server knows about its disk space. Routine entries, such as lock
@@ -156,7 +161,8 @@ impl Server {
 
         if !self.recorder.has_monitor() {
             let write = self.storage.append(first, entries);
-            return self.record_write(write);
+            self.record_write(write);
+            return write;
         }
 
         // A sandbox's invariant monitor must learn what was written. Collect that first, because
@@ -178,6 +184,7 @@ impl Server {
             let configuration = &configuration;
             self.recorder.report(&Fact::AppendedConfiguration { server, at, configuration });
         }
+        write
     }
 
     fn commit(&mut self, index: Index) {

@@ -59,6 +59,10 @@ pub(crate) struct Launch {
     pub(crate) apply_delay: Option<Duration>,
     /// Records the inputs of the Raft node.
     pub(crate) black_box: Option<BlackBox>,
+    /// Whether the cluster's first entry must be durable before it is sent, as
+    /// [`Effect::AppendNoOp`](jangada_raft::Effect::AppendNoOp) requires if a server may be
+    /// reinitialized. A sandbox never reinitializes one.
+    pub(crate) holds_first_entry: bool,
 }
 
 /// The addresses of a running server's actors, and the state that they share with the supervisor or
@@ -179,6 +183,7 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
         auditor: Auditor::default(),
         vote: None,
         vote_barrier: None,
+        holds_first_entry: launch.holds_first_entry,
         needs_sync: false,
         saved: false,
         outbox: VecDeque::new(),

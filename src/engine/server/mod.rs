@@ -152,6 +152,8 @@ pub struct Server {
     vote: Option<WriteId>,
     /// A vote that is written but not yet durable. The server sends no Raft message until it is.
     vote_barrier: Option<WriteId>,
+    /// Whether the write of the cluster's first entry is treated like that of a vote.
+    holds_first_entry: bool,
     /// Whether something was written for which no fsync was requested yet.
     needs_sync: bool,
     /// Whether a vote was written and fsynced since `poll_storage` last checked the disk.

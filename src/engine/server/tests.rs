@@ -15,7 +15,7 @@ use jangada_raft::{
     Status, Term,
 };
 use jangada_storage::internal::ServerDisk;
-use jangada_storage::{DiskKind, Identity, StorageError};
+use jangada_storage::{DiskKind, DiskSpeed, Identity, StorageError};
 use uuid::Uuid;
 
 use super::{Launch, Server, SnapshotPolicy, launch};
@@ -72,7 +72,7 @@ impl Links for Peer {
 }
 
 /// Starts S1 of a cluster of two.
-fn start() -> (Addr<Server>, Peer) {
+fn start() -> (Addr<Server>, Peer, ServerDisk) {
     let clock = Clock::start();
     let peer = Peer::default();
     let identity = Identity { cluster: Uuid::nil(), server: S1 };
@@ -95,8 +95,9 @@ fn start() -> (Addr<Server>, Peer) {
         seam: crate::files::choose_seam,
         apply_delay: Some(Duration::ZERO),
         black_box: None,
+        holds_first_entry: true,
     });
-    (running.address, peer)
+    (running.address, peer, disk)
 }
 
 /// Sends a message of S2 as its own type, and returns the status after it.
@@ -111,7 +112,7 @@ where
 #[test]
 fn votes_and_follows_by_typed_requests() {
     run(ClockKind::Virtual, async {
-        let (server, peer) = start();
+        let (server, peer, _) = start();
         let term = Term(7);
         let last_log = Position::default();
         let forced = Some(ForcedBy::Operator);
@@ -135,7 +136,7 @@ fn votes_and_follows_by_typed_requests() {
 #[test]
 fn campaigns_as_ordered_and_leads_by_typed_replies() {
     run(ClockKind::Virtual, async {
-        let (server, peer) = start();
+        let (server, peer, _) = start();
         server.send(Campaign).await.unwrap();
         let Some(Message::RequestVote(RequestVote { term, .. })) = peer.0.take() else {
             panic!("no election")
@@ -151,6 +152,26 @@ fn campaigns_as_ordered_and_leads_by_typed_replies() {
         let reply =
             AppendEntriesReply { term, round, outcome, applied: Index(0), recovering: false };
         assert_eq!(receive(&server, reply).await.commit_index, Index(1));
+    })
+    .unwrap();
+}
+
+/// Otherwise the followers could commit the entry, and a crash could leave its leader with an empty
+/// log. That leader would then agree that the cluster is new.
+#[test]
+fn first_entry_is_sent_only_once_it_is_durable() {
+    run(ClockKind::Virtual, async {
+        let (server, peer, disk) = start();
+        server.send(Campaign).await.unwrap();
+        peer.0.take();
+        disk.set_speed(DiskSpeed::Stalled);
+        let vote = RequestVoteReply { term: Term(1), pre_vote: false, vote: Ok(()), early: false };
+        assert_eq!(receive(&server, vote).await.role, RoleKind::Leader);
+        assert_eq!(peer.0.take(), None);
+
+        disk.set_speed(DiskSpeed::default());
+        server.send(Wake).await.unwrap();
+        assert!(matches!(peer.0.take(), Some(Message::AppendEntries(_))));
     })
     .unwrap();
 }
