@@ -1,6 +1,8 @@
 //! Items of `jangada-lab` for use within the jangada workspace. They are not a stable API, and may
 //! change in any release.
 
+pub use crate::explore::report::ExtraBounds;
+pub use crate::explore::search::explore_with;
 pub use crate::replay::debugger::{Debugger, Submitted, Watcher};
 pub use crate::replay::script::passing;
 pub use crate::replay::trace_sink::ReplayOutput;

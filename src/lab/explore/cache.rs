@@ -22,7 +22,9 @@ use jangada_raft::{RoleKind, ServerId, Term};
 use super::bit_set::BitSet;
 use super::interner::Interner;
 use super::packet::Packet;
-use super::server::{Action, Server, ServerFact, Setup, Step};
+use super::server::{Action, Server, Step};
+use super::server_fact::ServerFact;
+use super::setup::Setup;
 use super::symmetry::{Images, SymmetryGroup};
 
 /// The interned values of a search, and the results of the transitions between them.
@@ -60,8 +62,15 @@ pub(crate) struct ServerSummary {
     pub(crate) is_leader: bool,
     /// Whether the server's disk has pending writes.
     pub(crate) may_sync: bool,
-    /// Whether the server is recovering from the loss of its disk.
+    pub(crate) knows_leader: bool,
+    pub(crate) log_entries: u64,
+    /// Whether the server could take a newer snapshot.
+    pub(crate) may_snapshot: bool,
+    pub(crate) is_downloading: bool,
+    /// Whether the server has started with an empty disk, and does not count towards a quorum yet.
     pub(crate) recovering: bool,
+    /// Whether the server is recovering because it has lost an earlier disk.
+    pub(crate) has_lost_disk: bool,
     /// A heuristic measure of how far the server has advanced, which orders the search.
     pub(crate) progress: u64,
     /// The lowest number among this state's images. States that differ only in server IDs have the
@@ -119,7 +128,7 @@ impl TransitionCache {
                 .symmetry
                 .all
                 .iter()
-                .map(|permutation| cache.setup.server(permutation.apply(id)))
+                .map(|permutation| Server::new(permutation.apply(id), &cache.setup))
                 .collect();
             cache.add_servers(images);
         }
@@ -128,7 +137,7 @@ impl TransitionCache {
         // start. Servers of the same kind start alike, so no permutation changes this monitor.
         let mut monitor = Monitor::new(cache.setup.founding.voters());
         for server in (1..=servers).map(ServerId) {
-            let started = cache.setup.server(server).started();
+            let started = Server::new(server, &cache.setup).started();
             let reported = started.report(server, &mut monitor);
             reported.expect("invariant: an empty disk breaks nothing");
         }
@@ -270,7 +279,12 @@ impl TransitionCache {
                 term: server.node.term(),
                 is_leader: server.is_leader(),
                 may_sync: server.may_sync(),
+                knows_leader: server.node.leader().is_some(),
+                log_entries: server.log_entries(),
+                may_snapshot: server.next_snapshot().is_some(),
+                is_downloading: server.is_downloading(),
                 recovering: server.is_recovering(),
+                has_lost_disk: server.has_lost_disk(),
                 progress: server.progress(),
                 class,
                 ignored: BitSet::default(),
@@ -316,6 +330,11 @@ impl TransitionCache {
             Action::Change => format!("{role}: change of members"),
             Action::Sync => format!("{role}: disk done"),
             Action::Restart => format!("{role}: crash and restart"),
+            Action::Rejoin => format!("{role}: lost disk, and join"),
+            Action::Reinitialize => format!("{role}: lost disk, and init"),
+            Action::Read(_) => format!("{role}: read"),
+            Action::Snapshot => format!("{role}: snapshot"),
+            Action::Downloaded => format!("{role}: download done"),
         };
         self.labels.insert(label).0
     }

@@ -8,7 +8,8 @@
 use jangada_invariants::Violation;
 use jangada_raft::{Index, Payload, Position, ServerId, Term};
 
-use super::server::{Action, ServerFact};
+use super::server::Action;
+use super::server_fact::ServerFact;
 use super::state::{State, World};
 use super::visited::VisitedStates;
 
@@ -39,8 +40,8 @@ pub(crate) fn counterexample(
     // a transition must be brought into that form too before it is compared. The form has three
     // parts:
     //
-    // * The *row* has the states of the servers and of the invariant monitor. It also says how many
-    //   commands have been proposed, and whether a membership change has been requested.
+    // * The *row* has the states of the servers and of the invariant monitor. It also counts the
+    //   bounded events other than crashes.
     // * The network is the set of messages that can still be delivered.
     // * The crash count says how many crashes have happened on the path (`spent.crashes`).
     for next in visited.path_to(number).into_iter().skip(1) {
@@ -131,6 +132,11 @@ fn describe(world: &World, server: u32, action: Action) -> String {
         Action::Change => format!("{id} is asked for other members"),
         Action::Sync => format!("{id}'s disk finishes its oldest write"),
         Action::Restart => format!("{id} crashes and starts again"),
+        Action::Rejoin => format!("{id} loses its disk, and joins again"),
+        Action::Reinitialize => format!("{id} loses its disk, and is reinitialized"),
+        Action::Read(number) => format!("{id} is given read {number} by a client"),
+        Action::Snapshot => format!("{id} takes a snapshot"),
+        Action::Downloaded => format!("{id} has downloaded a snapshot"),
     };
     let consequences = match cache.step(server, action) {
         Ok(step) => {
@@ -174,9 +180,17 @@ fn describe_fact(fact: &ServerFact) -> Option<String> {
         ServerFact::Became { role, term, why } => format!("{role} in term {term} ({why})"),
         ServerFact::Committed { index } => format!("commits up to {index}"),
         ServerFact::WroteRecovered { .. } => "saves that it has recovered".to_owned(),
-        ServerFact::Durable { .. } | ServerFact::Sent { .. } | ServerFact::Applied { .. } => {
-            return None;
+        ServerFact::Installed { snapshot, .. } => {
+            format!("installs the snapshot up to {}", snapshot.last_included)
         }
+        ServerFact::ReadEnded { ticket, index: Some(index) } => {
+            format!("answers read {} from the state after {index}", ticket.0)
+        }
+        ServerFact::ReadEnded { ticket, index: None } => format!("refuses read {}", ticket.0),
+        ServerFact::Durable { .. }
+        | ServerFact::Sent { .. }
+        | ServerFact::Applied { .. }
+        | ServerFact::ReadBegan { .. } => return None,
     })
 }
 

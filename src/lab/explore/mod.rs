@@ -6,14 +6,16 @@
 //! These events may happen at any time and in any order: a timer fires; a message arrives; a client
 //! proposes a command; an operator requests a membership change; a disk completes its oldest write;
 //! a server crashes, loses its pending writes and restarts. Terms, commands, membership changes and
-//! crashes are bounded.
+//! crashes are bounded. jangada's own checks also let servers bootstrap the cluster, lose their
+//! disks, take and download snapshots, and serve reads.
 //!
 //! The state space is reduced without losing any behaviour:
 //!
 //! * **Time stands still**, and every timeout is zero: any timer may fire at any time. Two features
 //!   need a clock, and are therefore off: check-quorum (a leader steps down if it does not hear
 //!   from a quorum) and leader stickiness (a server refuses to vote while it hears from a leader).
-//!   The sequence numbers of heartbeats, called *rounds*, then have no effect either.
+//!   The sequence numbers of heartbeats, called *rounds*, then matter only to reads. So a leader's
+//!   round advances only when a read needs a new one.
 //! * **The set of messages only grows.** A delivered message remains in the network: it may arrive
 //!   again, late, or in any order, and a message that is never delivered is lost. So loss,
 //!   duplication, delay and reordering need no transitions of their own, and the number of messages
@@ -27,12 +29,15 @@
 //! * **Memoization** (`cache`). The effect of an event on the state of a single server is computed
 //!   once and then looked up.
 //!
-//! There are three simplifications:
+//! There are these simplifications:
 //!
 //! * A message is dropped once its sender and its receiver have moved past its term, if the
 //!   receiver would only ignore or refuse it.
 //! * A server that joins with an empty disk is *recovering*: it does not count towards a quorum
-//!   yet, and says so in its messages. Those messages are dropped once the server has recovered.
+//!   yet, and says so in its messages. Those messages are dropped once the server has recovered,
+//!   and its requests to rejoin are also dropped when it restarts.
+//! * A forwarded read reaches the leader at most once.
+//! * A snapshot is downloaded in one step, and covers only entries that are on the server's disk.
 //! * The term and the vote are durable immediately. A real server sends nothing until they are
 //!   durable, so a crash in between is equivalent to a crash before the event.
 //!
@@ -46,11 +51,15 @@
 mod bit_set;
 mod cache;
 mod counterexample;
+mod disk;
 mod interner;
 mod packet;
-mod report;
-mod search;
+pub(crate) mod report;
+pub(crate) mod search;
 mod server;
+mod server_fact;
+mod setup;
+mod spent;
 mod state;
 mod symmetry;
 #[cfg(test)]

@@ -1,13 +1,14 @@
 //! A [`Packet`] is a message in the network of the explorer (the model checker).
 //!
-//! The Raft core's AppendEntries does not contain entries: it only names a range of the sender's
-//! log. That log may change before the message arrives, so a packet also holds a copy of the
-//! entries.
+//! The Raft core's messages do not contain entries or snapshots: they only name a part of the
+//! sender's log. That log may change before the message arrives, so a packet also holds a copy.
 
 use std::fmt;
 
 use jangada_raft::internal::prelude::*;
-use jangada_raft::{AppendOutcome, Entry, Message, Payload, Round, ServerId, VoteRefusal};
+use jangada_raft::{
+    AppendOutcome, Entry, Message, Payload, Round, ServerId, SnapshotMeta, VoteRefusal,
+};
 
 use super::symmetry::Permutation;
 
@@ -16,27 +17,38 @@ pub(crate) struct Packet {
     pub(crate) from: ServerId,
     pub(crate) to: ServerId,
     pub(crate) message: Message,
+    pub(crate) attachment: Attachment,
+}
+
+/// The data that a message refers to: some entries, or a snapshot and the entries that it covers.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+pub(crate) struct Attachment {
     pub(crate) entries: Vec<Entry>,
+    pub(crate) snapshot: Option<SnapshotMeta>,
+}
+
+impl Attachment {
+    pub(crate) fn of_entries(entries: &[Entry]) -> Self {
+        Self { entries: entries.to_vec(), snapshot: None }
+    }
 }
 
 impl Packet {
-    /// Creates a packet. Clears two fields that have no effect in the explorer, so that messages
-    /// that differ only in them are equal: `round`, the sequence number of the leader's heartbeat,
-    /// and `forced`, which says who told a candidate to start its election.
-    pub(crate) fn new(
-        from: ServerId,
-        to: ServerId,
-        mut message: Message,
-        entries: Vec<Entry>,
-    ) -> Self {
-        match &mut message {
-            Message::AppendEntries(append) => append.round = Round(0),
-            Message::AppendEntriesReply(reply) => reply.round = Round(0),
-            Message::TimeoutNow(order) => order.round = Round(0),
-            Message::RequestVote(request) => request.forced = None,
-            _ => {}
-        }
-        Self { from, to, message, entries }
+    /// Removes two details that have no effect in the explorer, so that messages that differ only
+    /// in them are equal. One is who told a candidate to start its election. The other is how far a
+    /// leader's heartbeats are beyond `last_round`, the last one that a read has needed.
+    pub(crate) fn normalize(&mut self, last_round: Round) {
+        let round = match &mut self.message {
+            Message::AppendEntries(append) => &mut append.round,
+            Message::InstallSnapshot(offer) => &mut offer.round,
+            Message::TimeoutNow(order) => &mut order.round,
+            Message::RequestVote(request) => {
+                request.forced = None;
+                return;
+            }
+            _ => return,
+        };
+        *round = last_round.min(*round);
     }
 
     /// Returns this packet with every server ID in it permuted.
@@ -50,7 +62,10 @@ impl Packet {
         {
             *named = permutation.apply(*named);
         }
-        for entry in &mut packet.entries {
+        if let Some(snapshot) = &mut packet.attachment.snapshot {
+            snapshot.configuration = snapshot.configuration.renamed(|id| permutation.apply(id));
+        }
+        for entry in &mut packet.attachment.entries {
             if let Payload::Configuration(configuration) = &mut entry.payload {
                 *configuration = configuration.renamed(|id| permutation.apply(id)).into();
             }
@@ -58,10 +73,16 @@ impl Packet {
         packet
     }
 
-    /// Returns whether the message denies a vote or rejects an AppendEntries.
+    /// Returns whether the server is the packet's sender or its receiver.
+    pub(crate) fn concerns(&self, server: ServerId) -> bool {
+        self.from == server || self.to == server
+    }
+
+    /// Returns whether the message denies a vote or a read, or rejects an AppendEntries.
     pub(crate) fn is_refusal(&self) -> bool {
         match &self.message {
             Message::RequestVoteReply(reply) => reply.vote.is_err(),
+            Message::ReadIndexReply(reply) => reply.index.is_none(),
             Message::AppendEntriesReply(reply) => {
                 matches!(reply.outcome, AppendOutcome::Rejected { .. })
             }
@@ -75,6 +96,8 @@ impl Packet {
             self.message,
             Message::RequestVoteReply(_)
                 | Message::AppendEntriesReply(_)
+                | Message::InstallSnapshotReply(_)
+                | Message::ReadIndexReply(_)
                 | Message::TimeoutNow(_)
                 | Message::Rejoin(_)
                 | Message::RejoinReply(_)
@@ -86,6 +109,7 @@ impl Packet {
     pub(crate) fn is_from_recovering_sender(&self) -> bool {
         match &self.message {
             Message::AppendEntriesReply(reply) => reply.recovering,
+            Message::InstallSnapshotReply(reply) => reply.recovering,
             Message::Rejoin(_) => true,
             _ => false,
         }
@@ -99,7 +123,7 @@ impl Packet {
 
 impl fmt::Display for Packet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Omit the heartbeat round, which `Packet::new` has set to 0 in every message.
+        // Omit the heartbeat round if it is 0, as it is in every message before the first read.
         let text = self.message.to_string();
         f.write_str(&text.replace(" round=0", ""))
     }

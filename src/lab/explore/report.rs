@@ -30,6 +30,26 @@ pub struct Bounds {
     pub states: usize,
 }
 
+/// The bounds that only jangada's own checks use: some allow more kinds of event, and others keep
+/// the search feasible. The default changes nothing.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct ExtraBounds {
+    /// Whether the initial members begin as `jangada init` leaves them, so that they must find out
+    /// whether the cluster is new. A server that loses its disk may then be reinitialized, too.
+    pub bootstrap: bool,
+    /// The total number of lost disks. This needs at least three voters, at all times.
+    pub lost_disks: u8,
+    /// The total number of linearizable reads, at the leader or at a follower.
+    pub reads: u8,
+    /// The total number of snapshots that servers take; less than 128.
+    pub snapshots: u8,
+    /// The most entries in a log, including those that leaders add by themselves. A step that
+    /// exceeds this bound is still checked, but the search ends there.
+    pub log_entries: Option<u64>,
+    /// Whether every write is durable at once, which leaves far fewer orders of events.
+    pub instant_disks: bool,
+}
+
 /// The progress of an exploration.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Progress {

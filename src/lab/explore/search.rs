@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, VecDeque};
 use jangada_raft::Effect;
 
 use super::counterexample::counterexample;
-use super::report::{Bounds, Progress, Report, Verdict};
-use super::server::Setup;
+use super::report::{Bounds, ExtraBounds, Progress, Report, Verdict};
+use super::setup::Setup;
 use super::state::{State, World};
 use super::visited::VisitedStates;
 
@@ -28,24 +28,30 @@ const PROGRESS_INTERVAL: usize = 1 << 16;
 ///
 /// After a violation, a second, breadth-first search finds one of the shortest counterexamples.
 pub fn explore(bounds: &Bounds, on_progress: impl FnMut(&Progress)) -> Report {
-    search(bounds, |_| true, on_progress)
+    search(bounds, ExtraBounds::default(), |_| true, on_progress)
+}
+
+/// Explores like [`explore`], but also tries the events that `extra` allows.
+pub fn explore_with(bounds: &Bounds, extra: ExtraBounds) -> Report {
+    search(bounds, extra, |_| true, |_| {})
 }
 
 /// Explores with servers that carry out only the effects that `effect_filter` accepts.
 pub(crate) fn search(
     bounds: &Bounds,
+    extra: ExtraBounds,
     effect_filter: fn(&Effect) -> bool,
     mut on_progress: impl FnMut(&Progress),
 ) -> Report {
-    let setup = Setup::new(bounds, effect_filter);
-    let report = Search::new(bounds, setup.clone(), Order::Progress).run(&mut on_progress);
+    let setup = Setup::new(bounds, extra, effect_filter);
+    let report = Search::new(bounds, extra, setup.clone(), Order::Progress).run(&mut on_progress);
     if !matches!(report.verdict, Verdict::Violated { .. }) {
         return report;
     }
 
     // Search again for a shorter counterexample. Breadth-first search needs more states, and may
     // reach the limit before it finds the violation. In that case, keep the first report.
-    let shortest = Search::new(bounds, setup, Order::Depth).run(&mut on_progress);
+    let shortest = Search::new(bounds, extra, setup, Order::Depth).run(&mut on_progress);
     if matches!(shortest.verdict, Verdict::Violated { .. }) { shortest } else { report }
 }
 
@@ -73,11 +79,11 @@ struct Search {
 }
 
 impl Search {
-    fn new(bounds: &Bounds, setup: Setup, order: Order) -> Self {
+    fn new(bounds: &Bounds, extra: ExtraBounds, setup: Setup, order: Order) -> Self {
         Self {
             bounds: bounds.clone(),
             order,
-            world: World::new(bounds, setup),
+            world: World::new(bounds, extra, setup),
             visited: VisitedStates::new(),
             frontier: BTreeMap::new(),
             transitions: 0,

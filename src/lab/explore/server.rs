@@ -3,58 +3,33 @@
 //! an [`Action`], does to such a server. The result is a [`Step`]: the server's next state, the
 //! messages that it sent, and the *facts* that it reports to the invariant monitor.
 
-use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_invariants::Violation;
-use jangada_invariants::internal::{DiskState, EntryDigest, Fact, Monitor, panic_message, vote_in};
+use jangada_invariants::internal::{EntryDigest, panic_message, vote_in};
 use jangada_raft::internal::prelude::*;
 use jangada_raft::{
-    AppendOutcome, Change, ChangeRequest, Configuration, Effect, Entry, Index, Input, Limits,
-    Message, Node, Options, Payload, PersistentState, Position, RoleChangeReason, RoleKind,
-    ServerId, Term, Time, Timing,
+    AppendOutcome, Configuration, Effect, Entry, Fetched, Index, Input, Message, Node, Payload,
+    RoleKind, ServerId, SnapshotMeta, Term, Ticket, Time,
 };
 
+use super::disk::{Disk, Recovery, Write};
 use super::interner::Interner;
-use super::packet::Packet;
-use super::report::Bounds;
+use super::packet::{Attachment, Packet};
+use super::server_fact::ServerFact;
+use super::setup::Setup;
 
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Server {
     pub(crate) id: ServerId,
     pub(crate) node: Node,
-    /// The whole log, including the entries that are not yet durable.
-    pub(crate) log: Vec<Entry>,
-    disk: Disk,
-}
-
-/// A server's simulated disk. Everything except `staged` survives a crash.
-#[derive(Clone, PartialEq, Eq, Hash, Default)]
-struct Disk {
-    term: Term,
-    voted_for: Option<ServerId>,
+    /// The whole log, including the entries that are compacted, or not yet durable.
     log: Vec<Entry>,
-    /// The pending writes to the log, oldest first.
-    staged: VecDeque<Write>,
-    /// The initial configuration; empty for a server that joins.
-    founding: Arc<Configuration>,
-    /// Whether the server has joined with an empty disk, and does not count towards a quorum yet.
-    /// The core ends this state with `Effect::SaveRecovered`.
-    recovering: bool,
-}
-
-/// A pending write, which replaces the log from `first` on with `entries`.
-#[derive(Clone, PartialEq, Eq, Hash)]
-struct Write {
-    /// Pending writes are numbered in order; the numbers start at 1 whenever none is pending.
-    number: u64,
-    /// The server's term when it requested the write.
-    asked_in: Term,
-    first: Index,
-    entries: Vec<Entry>,
+    disk: Disk,
+    /// The snapshot that a leader has offered, while the server downloads it.
+    download: Option<Attachment>,
+    /// The random number by which a leader tells this attempt to recover from earlier ones.
+    life: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -71,6 +46,16 @@ pub(crate) enum Action {
     Sync,
     /// The server crashes, loses its pending writes and restarts.
     Restart,
+    /// The server loses its disk, and restarts as after `jangada join`.
+    Rejoin,
+    /// The server loses its disk, and restarts as after `jangada init`.
+    Reinitialize,
+    /// A client begins the linearizable read with this number.
+    Read(u8),
+    /// The server takes a snapshot of the committed entries on its disk.
+    Snapshot,
+    /// The server has downloaded the snapshot that it was offered.
+    Downloaded,
 }
 
 impl Action {
@@ -78,7 +63,7 @@ impl Action {
     pub(crate) fn packet(self) -> Option<u32> {
         match self {
             Self::Deliver(packet) => Some(packet),
-            Self::Timer | Self::Propose(_) | Self::Change | Self::Sync | Self::Restart => None,
+            _ => None,
         }
     }
 }
@@ -91,167 +76,18 @@ pub(crate) struct Step {
     pub(crate) facts: Vec<ServerFact>,
 }
 
-/// A [`Fact`] without the server that it is about. A field `write` is the number of a write to the
-/// disk, by which a later `Durable` refers to that write.
-#[derive(Clone, Debug)]
-pub(crate) enum ServerFact {
-    /// The server started from this state of its disk.
-    Started {
-        term: Term,
-        voted_for: Option<ServerId>,
-        founding: Arc<Configuration>,
-        log: Vec<EntryDigest>,
-        recovering: bool,
-    },
-    /// The server wrote its term and its vote.
-    WroteVote { write: u64, term: Term, voted_for: Option<ServerId> },
-    /// The server replaced its log from `first` on.
-    WroteEntries { write: u64, first: Index, entries: Vec<Entry> },
-    /// The server wrote that it has recovered.
-    WroteRecovered { write: u64 },
-    /// The writes up to this one are durable.
-    Durable { write: u64 },
-    /// The server sent a vote or acknowledged entries. These messages promise that something is
-    /// durable, which the monitor checks. Other messages are not reported.
-    Sent { to: ServerId, message: Message },
-    /// The server changed its role or its term.
-    Became { role: RoleKind, term: Term, why: RoleChangeReason },
-    /// The server knows that the entries up to this one are committed.
-    Committed { index: Index },
-    /// The server applied an entry. If `answered`, the client has received a response.
-    Applied { index: Index, entry: EntryDigest, answered: bool },
-}
-
-impl ServerFact {
-    /// Reports this fact about `server` to the monitor.
-    pub(crate) fn report(&self, server: ServerId, monitor: &mut Monitor) -> Result<(), Violation> {
-        let mut observe = |fact: Fact<'_>| monitor.observe(&fact);
-        match *self {
-            Self::Started { term, voted_for, ref founding, ref log, recovering } => {
-                // A crash and the restart are one action, so report the crash first. The explorer
-                // takes no snapshots, so the log on the disk has no compacted prefix.
-                observe(Fact::Ended { server })?;
-                let disk = DiskState {
-                    term,
-                    voted_for,
-                    snapshot: Index(0),
-                    configuration: (Index(0), founding),
-                    base: Position::default(),
-                    log,
-                    recovering,
-                };
-                observe(Fact::Started { server, disk })
-            }
-            Self::WroteVote { write, term, voted_for } => {
-                observe(Fact::WroteVote { server, write, term, voted_for })
-            }
-            Self::WroteEntries { write, first, ref entries } => {
-                let entry_digests: Vec<_> = entries.iter().map(EntryDigest::of).collect();
-                observe(Fact::WroteEntries { server, write, first, entries: &entry_digests })?;
-                for (entry, at) in entries.iter().zip(first.0..) {
-                    if let Payload::Configuration(configuration) = &entry.payload {
-                        observe(Fact::AppendedConfiguration {
-                            server,
-                            at: Index(at),
-                            configuration,
-                        })?;
-                    }
-                }
-                Ok(())
-            }
-            Self::WroteRecovered { write } => observe(Fact::WroteRecovered { server, write }),
-            Self::Durable { write } => observe(Fact::Durable { server, write }),
-            Self::Sent { to, message } => observe(Fact::Sent { server, to, message }),
-            Self::Became { role, term, .. } => observe(Fact::Became { server, role, term }),
-            Self::Committed { index } => observe(Fact::Committed { server, index }),
-            Self::Applied { index, entry, answered } => {
-                // The explorer has no state machine and no sessions, so there is no answer or
-                // request to report.
-                observe(Fact::Applied { server, index, entry, answer: &[], request: None })?;
-                if answered { observe(Fact::Answered { server, index }) } else { Ok(()) }
-            }
-        }
-    }
-}
-
-/// The settings that all servers of an exploration share.
-#[derive(Clone)]
-pub(crate) struct Setup {
-    /// The total number of servers, including those that join.
-    pub(crate) servers: u64,
-    /// The initial configuration.
-    pub(crate) founding: Arc<Configuration>,
-    pub(crate) pre_vote: bool,
-    /// The membership change that the operator requests in `Action::Change`.
-    request: ChangeRequest,
-    /// Whether an effect is carried out: always true, except in the explorer's own tests.
-    effect_filter: fn(&Effect) -> bool,
-}
-
-impl Setup {
-    pub(crate) fn new(bounds: &Bounds, effect_filter: fn(&Effect) -> bool) -> Self {
-        let founding = Configuration::new((1..=bounds.servers).map(ServerId));
-        Self {
-            servers: bounds.all_servers(),
-            founding: Arc::new(founding),
-            pre_vote: bounds.pre_vote,
-            request: ChangeRequest {
-                change: Change::Voters(bounds.members.clone()),
-                expected: None,
-            },
-            effect_filter,
-        }
-    }
-
-    /// Returns a number, the *kind*, for each server in order of ID. The explorer treats two states
-    /// as equal if they differ only by swapping servers of the same kind.
-    pub(crate) fn kinds(&self) -> Vec<u8> {
-        let Change::Voters(new_voters) = &self.request.change else { return Vec::new() };
-        let is_initial = |id: &ServerId| self.founding.is_voter(*id);
-        let is_removed = |id: &ServerId| is_initial(id) && !new_voters.contains(id);
-        let change_removes_server =
-            !new_voters.is_empty() && (1..=self.servers).map(ServerId).any(|id| is_removed(&id));
-
-        let kind = |id: u64| {
-            if change_removes_server {
-                // A removed leader breaks ties by ID when it picks a successor, so every ID
-                // matters.
-                id as u8
-            } else {
-                // One bit for being a voter initially, and one for being a voter after the change.
-                u8::from(is_initial(&ServerId(id)))
-                    + 2 * u8::from(new_voters.contains(&ServerId(id)))
-            }
-        };
-        (1..=self.servers).map(kind).collect()
+impl Server {
+    /// Returns the server with this ID in its initial state.
+    pub(crate) fn new(id: ServerId, setup: &Setup) -> Self {
+        Self::start(id, setup.first_disk(id), 0, setup)
     }
 
     /// Starts a server from the state of its disk.
-    fn start(&self, id: ServerId, disk: Disk) -> Server {
-        let persistent = PersistentState {
-            current_term: disk.term,
-            voted_for: disk.voted_for,
-            log: disk.log.iter().map(Entry::meta).collect(),
-            recovering: disk.recovering,
-            ..PersistentState::founding(Configuration::clone(&disk.founding))
-        };
-        let node = Node::new(id, options(self.pre_vote), persistent, now(), &mut no_randomness);
-        Server { id, node, log: disk.log.clone(), disk }
+    fn start(id: ServerId, disk: Disk, life: u64, setup: &Setup) -> Self {
+        let node = Node::new(id, setup.options(), disk.load(), now(), &mut || life);
+        Self { id, node, log: disk.log.clone(), disk, download: None, life }
     }
 
-    /// Returns the server with this ID in its initial state. An initial member starts with the
-    /// initial configuration, and any other server with an empty disk.
-    pub(crate) fn server(&self, id: ServerId) -> Server {
-        let disk = if self.founding.is_voter(id) {
-            Disk { founding: self.founding.clone(), ..Disk::default() }
-        } else {
-            Disk { recovering: true, ..Disk::default() }
-        };
-        self.start(id, disk)
-    }
-}
-
-impl Server {
     pub(crate) fn is_leader(&self) -> bool {
         self.node.role() == RoleKind::Leader
     }
@@ -274,20 +110,52 @@ impl Server {
     }
 
     pub(crate) fn is_recovering(&self) -> bool {
-        self.disk.recovering
+        self.disk.recovery.is_some()
+    }
+
+    /// Returns whether the server has lost a disk, and has not recovered yet.
+    pub(crate) fn has_lost_disk(&self) -> bool {
+        self.disk.recovery == Some(Recovery::LostDisk)
+    }
+
+    /// Returns the number of entries in the log, including the compacted ones.
+    pub(crate) fn log_entries(&self) -> u64 {
+        self.log.len() as u64
+    }
+
+    pub(crate) fn is_downloading(&self) -> bool {
+        self.download.is_some()
+    }
+
+    /// Returns the snapshot that the server could take, if that is newer than the one it has.
+    pub(crate) fn next_snapshot(&self) -> Option<SnapshotMeta> {
+        let index = self.node.commit_index().min(self.node.durable_index());
+        let is_newer = index > self.node.snapshot().last_included.index;
+        if is_newer { self.node.snapshot_at(index) } else { None }
     }
 
     /// Returns the fact that the server has started from the current contents of its disk.
     pub(crate) fn started(&self) -> ServerFact {
-        let Disk { term, voted_for, recovering, .. } = self.disk;
-        let founding = self.disk.founding.clone();
-        let log = self.disk.log.iter().map(EntryDigest::of).collect();
-        ServerFact::Started { term, voted_for, founding, log, recovering }
+        ServerFact::Started {
+            term: self.disk.term,
+            voted_for: self.disk.voted_for,
+            snapshot: self.disk.snapshot.clone(),
+            log: self.disk.log_after_snapshot().iter().map(EntryDigest::of).collect(),
+            recovering: self.is_recovering(),
+        }
     }
 
     /// Returns whether the disk has pending writes.
     pub(crate) fn may_sync(&self) -> bool {
         !self.disk.staged.is_empty()
+    }
+
+    /// Returns whether the disk must complete a write before the messages of a step are sent.
+    fn must_sync(&self, setup: &Setup) -> bool {
+        // A bootstrap requires that of the cluster's first entry.
+        let has_unsaved_first_entry =
+            setup.bootstrap && self.is_leader() && self.disk.log.is_empty();
+        self.may_sync() && (setup.instant_disks || has_unsaved_first_entry)
     }
 
     /// Applies an action to a copy of this server. If an assertion in the Raft core fails, returns
@@ -299,61 +167,104 @@ impl Server {
         setup: &Setup,
     ) -> Result<Step, String> {
         let mut step = Step { server: self.clone(), sent: Vec::new(), facts: Vec::new() };
-        let handle = AssertUnwindSafe(|| step.handle(action, packets, setup));
+        let handle = AssertUnwindSafe(|| {
+            step.handle(action, packets, setup);
+            while step.server.must_sync(setup) {
+                step.handle(Action::Sync, packets, setup);
+            }
+        });
         catch_unwind(handle).map_err(|panic| {
             panic_message(&*panic).unwrap_or("a panic without a text").to_owned()
         })?;
+
         // Reset the details that have no effect in the explorer, such as the order in which votes
         // arrived, so that equivalent states are equal.
-        step.server.node.normalize_for_exploration();
+        let last_round = step.server.node.normalize_for_exploration(&self.node);
+        for packet in &mut step.sent {
+            packet.normalize(last_round);
+        }
         Ok(step)
     }
 }
 
 impl Step {
     fn handle(&mut self, action: Action, packets: &Interner<Packet>, setup: &Setup) {
+        let nothing = &Attachment::default();
         match action {
             Action::Deliver(number) => {
-                let packet = &packets[number];
-                let metas: Vec<_> = packet.entries.iter().map(Entry::meta).collect();
-                let from = packet.from;
-                let message = packet.message;
-                let input = Input::Message { from, message, entries: &metas };
-                self.input(input, &packet.entries, setup);
+                let Packet { from, message, ref attachment, .. } = packets[number];
+                // The core sees the entries of an `AppendEntries`, but not those of a snapshot.
+                let entries =
+                    if attachment.snapshot.is_none() { &attachment.entries[..] } else { &[] };
+                let metas: Vec<_> = entries.iter().map(Entry::meta).collect();
+                self.input(Input::Message { from, message, entries: &metas }, attachment, setup);
             }
-            Action::Timer => self.input(Input::Deadline, &[], setup),
+            Action::Timer => self.input(Input::Deadline, nothing, setup),
             Action::Propose(command) => {
                 let payload = Payload::Command(Bytes::copy_from_slice(&[command]));
                 let entry = Entry { term: self.server.node.term(), payload };
                 let sizes = &[entry.meta().bytes];
-                self.input(Input::Propose { sizes }, &[entry], setup);
+                self.input(Input::Propose { sizes }, &Attachment::of_entries(&[entry]), setup);
             }
-            Action::Change => self.input(Input::Change(&setup.request), &[], setup),
+            Action::Change => self.input(Input::Change(&setup.request), nothing, setup),
             Action::Sync => {
                 let write = self.server.disk.staged.front().map_or(0, |write| write.number);
                 self.facts.push(ServerFact::Durable { write });
                 if let Some(input) = self.server.disk.sync(write) {
-                    self.input(input, &[], setup);
+                    self.input(input, nothing, setup);
                 }
             }
             Action::Restart => {
-                let disk = Disk { staged: VecDeque::new(), ..self.server.disk.clone() };
-                self.server = setup.start(self.server.id, disk);
-                self.facts.push(self.server.started());
-                // The restarted server applies the entries that it knows to be committed again,
-                // from the start of its log.
-                self.commit(Index(0), self.server.node.commit_index());
+                let mut disk = self.server.disk.clone();
+                disk.staged.clear();
+                self.restart(disk, setup);
+            }
+            Action::Rejoin => {
+                let unknown = Configuration::default();
+                self.restart(Disk::formatted(unknown, Some(Recovery::LostDisk)), setup);
+            }
+            Action::Reinitialize => {
+                let founders = setup.founding.clone();
+                self.restart(Disk::formatted(founders, Some(Recovery::LostDisk)), setup);
+            }
+            Action::Read(number) => {
+                let ticket = Ticket(number.into());
+                self.facts.push(ServerFact::ReadBegan { ticket });
+                self.input(Input::Read { ticket, lease: false }, nothing, setup);
+            }
+            Action::Snapshot => {
+                let Some(snapshot) = self.server.next_snapshot() else { return };
+                self.server.disk.snapshot = snapshot.clone();
+                self.input(Input::Snapshotted(&snapshot), nothing, setup);
+            }
+            Action::Downloaded => {
+                let Some(attachment) = self.server.download.take() else { return };
+                let Some(snapshot) = &attachment.snapshot else { return };
+                self.input(Input::SnapshotFetched(snapshot), &attachment, setup);
             }
         }
     }
 
+    /// Replaces the server with one that starts from `disk`.
+    fn restart(&mut self, disk: Disk, setup: &Setup) {
+        // A recovering server needs a life that no leader knows. In term 0, it has met no leader.
+        let needs_new_life = disk.recovery.is_some() && self.server.node.term() > Term(0);
+        let life = self.server.life + u64::from(needs_new_life);
+        let snapshot_end = disk.snapshot.last_included.index;
+        self.server = Server::start(self.server.id, disk, life, setup);
+        self.facts.push(self.server.started());
+
+        // The restarted server applies the entries that it knows to be committed again.
+        self.commit(snapshot_end, self.server.node.commit_index());
+    }
+
     /// Steps the core and carries out its effects. The core sees only the metadata of entries, so
-    /// `entries` has the full entries that belong to `input`.
+    /// `attachment` has the full entries that belong to `input`.
     ///
     /// The term and the vote are written and synced immediately, together with all earlier writes.
     /// A real server sends nothing until that sync completes, so no other server could notice the
     /// difference.
-    fn input(&mut self, input: Input<'_>, entries: &[Entry], setup: &Setup) {
+    fn input(&mut self, input: Input<'_>, attachment: &Attachment, setup: &Setup) {
         let mut applied = self.server.node.commit_index();
         let mut effects = Vec::new();
         self.server.node.step(now(), input, &mut no_randomness, &mut effects);
@@ -372,7 +283,7 @@ impl Step {
                     self.facts.push(ServerFact::Durable { write });
                 }
                 Effect::Append { first, entries: range } => {
-                    self.write(first, entries[range].to_vec());
+                    self.write(first, attachment.entries[range].to_vec());
                 }
                 Effect::AppendNoOp { position } => {
                     let entry = Entry { term: position.term, payload: Payload::NoOp };
@@ -386,7 +297,7 @@ impl Step {
                     let write = self.server.disk.next_number();
                     self.facts.push(ServerFact::WroteRecovered { write });
                     persisted = self.server.disk.sync(write).or(persisted);
-                    self.server.disk.recovering = false;
+                    self.server.disk.recovery = None;
                     self.facts.push(ServerFact::Durable { write });
                 }
                 Effect::Send { to, message } => self.send(to, message),
@@ -397,39 +308,67 @@ impl Step {
                     self.commit(applied, index);
                     applied = index;
                 }
-                // The other effects are responses to clients and operators, and snapshot effects,
-                // which do not occur in the explorer.
+                Effect::SnapshotOffered { last_included } => {
+                    // The download is a single action, so the server requests no parts.
+                    self.server.download = Some(attachment.clone());
+                    let have = Fetched::default();
+                    let fetching = Input::SnapshotFetching { last_included, want: &[], have };
+                    self.input(fetching, attachment, setup);
+                }
+                Effect::Install(snapshot) => {
+                    applied = snapshot.last_included.index;
+                    let write =
+                        self.stage(Index(1), attachment.entries.clone(), Some(*snapshot.clone()));
+                    self.facts.push(ServerFact::Installed { write, snapshot: *snapshot });
+                }
+                Effect::ReadReady { ticket, index } => {
+                    self.facts.push(ServerFact::ReadEnded { ticket, index: Some(index) });
+                }
+                Effect::ReadRefused { ticket, .. } => {
+                    self.facts.push(ServerFact::ReadEnded { ticket, index: None });
+                }
+                // The other effects are responses to clients and operators, or free disk space.
                 _ => {}
             }
         }
 
         // Tell the core about the log writes that have become durable along the way.
         if let Some(input) = persisted {
-            self.input(input, &[], setup);
+            self.input(input, &Attachment::default(), setup);
         }
     }
 
-    /// Replaces the log from `first` on, and leaves the write pending on the disk.
+    /// Writes entries to the log, from `first` on.
     fn write(&mut self, first: Index, entries: Vec<Entry>) {
+        let write = self.stage(first, entries.clone(), None);
+        self.facts.push(ServerFact::WroteEntries { write, first, entries });
+    }
+
+    /// Replaces the log from `first` on, and leaves the write pending on the disk. Returns the
+    /// number of the write.
+    fn stage(&mut self, first: Index, entries: Vec<Entry>, snapshot: Option<SnapshotMeta>) -> u64 {
         let server = &mut self.server;
         let number = server.disk.next_number();
-        let asked_in = server.node.term();
-        let write = Write { number, asked_in, first, entries };
+        let write = Write { number, asked_in: server.node.term(), first, entries, snapshot };
         write.put(&mut server.log);
-        let entries = write.entries.clone();
-        self.facts.push(ServerFact::WroteEntries { write: number, first, entries });
         server.disk.staged.push_back(write);
+        number
     }
 
     fn send(&mut self, to: ServerId, message: Message) {
         let id = self.server.id;
-        let entries = match &message {
-            Message::AppendEntries(append) => {
-                let prev = append.prev_log.index.0;
-                let last = append.last.0;
-                self.server.log[prev as usize..last as usize].to_vec()
+        let log = &self.server.log;
+        let attachment = match &message {
+            Message::AppendEntries(append) => Attachment::of_entries(
+                &log[append.prev_log.index.0 as usize..append.last.0 as usize],
+            ),
+            Message::InstallSnapshot(offer) => {
+                let last = offer.last_included.index;
+                let snapshot = self.server.node.snapshot_at(last);
+                assert!(snapshot.is_some(), "{id} offers a snapshot that it does not have");
+                Attachment { entries: log[..last.0 as usize].to_vec(), snapshot }
             }
-            _ => Vec::new(),
+            _ => Attachment::default(),
         };
 
         // The monitor checks only votes and acknowledgements of entries.
@@ -438,7 +377,7 @@ impl Step {
         if acknowledges || vote_in(&message, id, to).is_some() {
             self.facts.push(ServerFact::Sent { to, message });
         }
-        self.sent.push(Packet::new(id, to, message, entries));
+        self.sent.push(Packet { from: id, to, message, attachment });
     }
 
     /// Applies the entries after `after` up to `last`, which are now committed. A leader also
@@ -457,32 +396,6 @@ impl Step {
     }
 }
 
-impl Disk {
-    fn next_number(&self) -> u64 {
-        self.staged.back().map_or(1, |write| write.number + 1)
-    }
-
-    /// Makes the pending writes up to `number` durable. Returns the `Input::Persisted` that tells
-    /// the core about them, or `None` if no such write was pending.
-    fn sync(&mut self, number: u64) -> Option<Input<'static>> {
-        let mut report = None;
-        let count = self.staged.partition_point(|write| write.number <= number);
-        for write in self.staged.drain(..count) {
-            write.put(&mut self.log);
-            let last = Index(self.log.len() as u64);
-            report = Some(Input::Persisted { term: write.asked_in, last });
-        }
-        report
-    }
-}
-
-impl Write {
-    fn put(&self, log: &mut Vec<Entry>) {
-        log.truncate(self.first.previous().0 as usize);
-        log.extend_from_slice(&self.entries);
-    }
-}
-
 /// Returns the current time, which is always zero because the explorer has no clock.
 fn now() -> Time {
     Time::default()
@@ -491,16 +404,4 @@ fn now() -> Time {
 /// Replaces the core's source of random numbers. Timeouts are zero, so there is nothing to draw.
 fn no_randomness() -> u64 {
     0
-}
-
-/// Returns the options of the core. Timeouts are zero, so that any timer may fire at any time. A
-/// message carries at most one entry, so that each entry is replicated separately.
-fn options(pre_vote: bool) -> Options {
-    let timing = Timing {
-        election_timeout_min: Duration::ZERO,
-        election_timeout_max: Duration::ZERO,
-        heartbeat: Duration::ZERO,
-    };
-    let limits = Limits { message_entries: 1, window_messages: 1, ..Limits::default() };
-    Options { timing, pre_vote, check_quorum: false, leases: false, limits }
 }

@@ -16,14 +16,16 @@
 use std::collections::BTreeMap;
 
 use jangada_invariants::{Property, Violation};
-use jangada_raft::ServerId;
+use jangada_raft::{Message, ServerId, Term};
 use smallvec::SmallVec;
 
 use super::bit_set::BitSet;
 use super::cache::{ServerSummary, TransitionCache};
 use super::packet::Packet;
-use super::report::Bounds;
-use super::server::{Action, Setup};
+use super::report::{Bounds, ExtraBounds};
+use super::server::Action;
+use super::setup::Setup;
+use super::spent::Spent;
 
 /// The state of the whole cluster, as numbers of the [`TransitionCache`].
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -41,51 +43,18 @@ pub(crate) struct State {
 ///
 /// - one for each server, of which there are at most [`MOST_SERVERS`](Bounds::MOST_SERVERS);
 /// - one for the monitor;
-/// - one that says how many commands were proposed, and whether a membership change was requested
-///   (see [`rest`](Spent::rest)).
+/// - one that counts the other bounded events, such as commands (see [`rest`](Spent::rest)).
 ///
 /// The network and the crash count are kept apart because the search does not compare them for
 /// equality. If states A and B have the same row, A has all of B's messages, and A has used no more
 /// crashes, then A can do everything that B can, and the search skips B.
 pub(crate) type Row = SmallVec<[u32; 8]>;
 
-/// Counts the bounded events that have happened on the path to a state.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Spent {
-    pub(crate) crashes: u8,
-    /// The number of commands that clients have proposed.
-    pub(crate) entries: u8,
-    /// Whether a membership change has been requested.
-    pub(crate) changed: bool,
-}
-
-impl Spent {
-    /// Reconstructs the value from its crash count and the result of [`rest`](Self::rest).
-    pub(crate) fn of(crashes: u8, rest: u32) -> Self {
-        Self { crashes, entries: rest as u8, changed: rest >> 8 > 0 }
-    }
-
-    /// Returns the counts after this action.
-    fn after(self, action: Action) -> Self {
-        match action {
-            // Commands are numbered from 1, so the latest number is also their count.
-            Action::Propose(entries) => Self { entries, ..self },
-            Action::Change => Self { changed: true, ..self },
-            Action::Restart => Self { crashes: self.crashes + 1, ..self },
-            Action::Deliver(_) | Action::Timer | Action::Sync => self,
-        }
-    }
-
-    /// Packs all fields except `crashes` into one number.
-    fn rest(self) -> u32 {
-        u32::from(self.entries) | u32::from(self.changed) << 8
-    }
-}
-
 /// The transition system: it generates and applies the transitions within the bounds.
 pub(crate) struct World {
     pub(crate) cache: TransitionCache,
     bounds: Bounds,
+    extra: ExtraBounds,
     /// The number of transitions that changed something, for each label in `cache.labels`. A label
     /// names a role and an event, such as `leader: heartbeat`.
     coverage: Vec<u64>,
@@ -98,10 +67,11 @@ pub(crate) struct World {
 }
 
 impl World {
-    pub(crate) fn new(bounds: &Bounds, setup: Setup) -> Self {
+    pub(crate) fn new(bounds: &Bounds, extra: ExtraBounds, setup: Setup) -> Self {
         Self {
             cache: TransitionCache::new(setup),
             bounds: bounds.clone(),
+            extra,
             coverage: Vec::new(),
             pending: Vec::new(),
             implied_sends: Vec::new(),
@@ -149,6 +119,19 @@ impl World {
             if state.spent.crashes < self.bounds.crashes {
                 add(Action::Restart);
             }
+            if summary.knows_leader && state.spent.reads < self.extra.reads {
+                add(Action::Read(state.spent.reads + 1));
+            }
+            if summary.may_snapshot && state.spent.snapshots < self.extra.snapshots {
+                add(Action::Snapshot);
+            }
+            if summary.is_downloading {
+                add(Action::Downloaded);
+            }
+            if state.spent.lost_disks < self.extra.lost_disks {
+                self.add_disk_losses(state, place, &mut add);
+            }
+
             // Any message in the network that is addressed to this server may arrive. Leave out
             // those that the server is known to ignore in its current state.
             let addressed = &self.cache.addressed[place];
@@ -159,8 +142,28 @@ impl World {
         moves
     }
 
+    /// Adds the ways in which the server at `place` may lose its disk. The guarantees have two
+    /// conditions for that:
+    ///
+    /// - A majority keeps its data. So disks are lost one at a time, each after the recovery from
+    ///   the previous loss.
+    /// - The servers in term 0 are a minority, or else they would take the cluster for a new one.
+    ///   So a server is reinitialized only after all others have heard of an election.
+    fn add_disk_losses(&self, state: &State, place: usize, add: &mut impl FnMut(Action)) {
+        let others = state.servers.iter().enumerate().filter(|(other, _)| *other != place);
+        let mut others = others.map(|(_, server)| &self.cache.summaries[*server as usize]);
+        if others.clone().any(|other| other.has_lost_disk) {
+            return;
+        }
+
+        add(Action::Rejoin);
+        if self.extra.bootstrap && others.all(|other| other.term > Term(0)) {
+            add(Action::Reinitialize);
+        }
+    }
+
     /// Applies an action to the server at `place`. Returns the next state, or `None` if nothing
-    /// changes.
+    /// changes or the server's log outgrows its bound.
     pub(crate) fn apply(
         &mut self,
         state: &State,
@@ -195,6 +198,11 @@ impl World {
             return Ok(None);
         }
 
+        let log_entries = self.cache.summaries[next as usize].log_entries;
+        if self.extra.log_entries.is_some_and(|bound| log_entries > bound) {
+            return Ok(None);
+        }
+
         if self.coverage.len() <= label {
             self.coverage.resize(label + 1, 0);
         }
@@ -206,6 +214,7 @@ impl World {
         after.spent = state.spent.after(action);
 
         self.drop_obsolete_messages(&mut after, place, server);
+        self.drop_messages_after(action, &mut after, place);
 
         // Send the messages of this event, and make the implied sends that are now possible. Those
         // have two sources: this server in its new state, responding to its timer or to earlier
@@ -233,6 +242,35 @@ impl World {
             let is_obsolete =
                 |packet: &Packet| packet.from == id && packet.is_from_recovering_sender();
             state.network.retain(|packet| !is_obsolete(&self.cache.packets[packet]));
+        }
+    }
+
+    /// Drops the messages that cannot arrive after the server at `place` has taken this action.
+    fn drop_messages_after(&mut self, action: Action, state: &mut State, place: usize) {
+        let id = ServerId(place as u64 + 1);
+        let packets = &self.cache.packets;
+        match action {
+            // No connection outlasts the replacement of a disk. The other servers then repeat their
+            // implied sends.
+            Action::Rejoin | Action::Reinitialize => {
+                state.network.retain(|number| !packets[number].concerns(id));
+                for other in 0..state.servers.len() {
+                    self.queue_pending_events(state, other);
+                }
+            }
+            // A leader appends an entry whenever a request to rejoin names another life than the
+            // previous one. Requests of two lives could make its log grow without bound.
+            Action::Restart => {
+                let asks_to_rejoin = |packet: &Packet| {
+                    packet.from == id && matches!(packet.message, Message::Rejoin(_))
+                };
+                state.network.retain(|number| !asks_to_rejoin(&packets[number]));
+            }
+            // Each copy of a forwarded read would make the leader begin another round.
+            Action::Deliver(read) if matches!(packets[read].message, Message::ReadIndex(_)) => {
+                state.network.retain(|number| number != read);
+            }
+            _ => {}
         }
     }
 
@@ -320,10 +358,11 @@ impl World {
     fn drop_dead_messages(&mut self, state: &mut State, place: usize) {
         let packets: Vec<_> = state.network.iter().collect();
         let id = self.cache.servers[state.servers[place]].id;
-        let concerns = |packet: &Packet| packet.to == id || packet.from == id;
         let dead: BitSet = packets
             .into_iter()
-            .filter(|number| concerns(&self.cache.packets[*number]) && self.is_dead(state, *number))
+            .filter(|number| {
+                self.cache.packets[*number].concerns(id) && self.is_dead(state, *number)
+            })
             .collect();
         state.network.retain(|packet| !dead.contains(packet));
     }

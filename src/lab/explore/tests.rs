@@ -6,8 +6,8 @@ use jangada_museum::Bug;
 use jangada_museum::internal::replace_bug_of_run;
 use jangada_raft::{Effect, Message, ServerId};
 
-use super::report::{Bounds, Report, Verdict};
-use super::search::search;
+use super::report::{Bounds, ExtraBounds, Report, Verdict};
+use super::search::{explore, search};
 
 fn bounds(terms: u64, entries: u8, crashes: u8) -> Bounds {
     Bounds { terms, entries, crashes, states: 1_000_000, ..Bounds::default() }
@@ -20,14 +20,14 @@ fn changing(servers: u64, members: &[u64], crashes: u8) -> Bounds {
 }
 
 fn assert_complete(bounds: &Bounds) -> Report {
-    let report = search(bounds, |_| true, |_| {});
+    let report = explore(bounds, |_| {});
     assert_eq!(report.verdict, Verdict::Complete, "{report}");
     report
 }
 
 /// Returns the violation and the counterexample for a core that omits some effects.
 fn find_violation(bounds: &Bounds, effect_filter: fn(&Effect) -> bool) -> (Property, Vec<String>) {
-    let report = search(bounds, effect_filter, |_| {});
+    let report = search(bounds, ExtraBounds::default(), effect_filter, |_| {});
     match report.verdict {
         Verdict::Violated { violation, path } => (violation.property, path),
         Verdict::Complete | Verdict::StateLimitReached => panic!("nothing found: {report}"),
@@ -132,7 +132,7 @@ fn finds_no_op_that_is_not_written() {
 /// Running out of memory must not be reported as success.
 #[test]
 fn state_limit_is_reported() {
-    let report = search(&Bounds { states: 100, ..bounds(2, 2, 2) }, |_| true, |_| {});
+    let report = explore(&Bounds { states: 100, ..bounds(2, 2, 2) }, |_| {});
     assert_eq!(report.verdict, Verdict::StateLimitReached);
     assert!(report.to_string().contains("more than 100 states"), "{report}");
 }
@@ -142,7 +142,7 @@ fn state_limit_is_reported() {
 fn cluster_without_vote_requests_is_safe() {
     let says_nothing =
         |effect: &Effect| !matches!(effect, Effect::Send { message: Message::RequestVote(_), .. });
-    let report = search(&bounds(2, 1, 0), says_nothing, |_| {});
+    let report = search(&bounds(2, 1, 0), ExtraBounds::default(), says_nothing, |_| {});
     assert_eq!(report.verdict, Verdict::Complete, "{report}");
     assert!(!report.coverage.contains_key("leader: proposal"), "{report}");
 }

@@ -7,14 +7,15 @@
 //!
 //! - Its *network* is the set of messages in flight.
 //! - Its crash count says how many of the allowed crashes have happened.
-//! - Its *row* is everything else: the servers, the invariant monitor, the number of proposed
-//!   commands, and whether a membership change was requested.
+//! - Its *row* is everything else: the servers, the invariant monitor, and the counts of the other
+//!   bounded events, such as commands.
 //!
 //! Only states with the same row can subsume each other, so those are chained into a linked list.
 
 use super::bit_set::BitSet;
 use super::interner::Interner;
-use super::state::{Row, Spent, State};
+use super::spent::Spent;
+use super::state::{Row, State};
 
 /// The states that the search has reached, by number. A state is not added if a known state
 /// subsumes it.
@@ -127,7 +128,7 @@ impl VisitedStates {
         }
         let (row, network, crashes) = self.canonical(number);
         // A row has a number for each server, and then two more. The first is the monitor. The
-        // second packs the command count and whether a membership change was requested.
+        // second packs the counts of the bounded events.
         let (servers, rest) = row.split_at(row.len() - 2);
         Some(State {
             servers: servers.to_vec(),

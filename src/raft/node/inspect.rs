@@ -182,18 +182,23 @@ pub impl Node {
         self.recovery.is_some()
     }
 
-    /// Normalizes the state, so that the explorer treats equivalent states as equal.
+    /// Normalizes the state after a step, so that the explorer treats equivalent states as equal.
+    /// `before` is the state before that step.
     ///
-    /// The explorer runs without check-quorum, without reads and with a stopped clock. This method
-    /// resets the state that has no effect under those conditions: a leader's heartbeat rounds, who
-    /// forced an election, refused votes, and the order of votes. It also marks all peers as alive.
-    fn normalize_for_exploration(&mut self) {
+    /// The explorer runs without check-quorum and with a stopped clock. This method resets the
+    /// state that has no effect under those conditions: who forced an election, refused votes, and
+    /// the order of votes. It also marks all peers as alive.
+    ///
+    /// Heartbeat rounds then matter only to reads. So a leader that has begun a round for which no
+    /// read waits goes back to its previous round. Returns the last round that remains.
+    fn normalize_for_exploration(&mut self, before: &Node) -> Round {
+        let mut last_round = match &before.role {
+            Role::Leader(leader) => leader.round,
+            _ => Round(0),
+        };
+
         match &mut self.role {
-            Role::Follower(follower) => {
-                if let Some(leader) = &mut follower.leader {
-                    leader.round = Round(0);
-                }
-            }
+            Role::Follower(_) => {}
             Role::PreCandidate(campaign) | Role::Candidate(campaign) => {
                 campaign.votes.retain(|(_, granted)| *granted);
                 campaign.votes.sort_unstable();
@@ -203,10 +208,13 @@ pub impl Node {
             }
             Role::Leader(leader) => {
                 let now = Time::default();
-                leader.round = Round(0);
+                if let Some(read) = leader.reads.back() {
+                    last_round = last_round.max(read.round);
+                }
+                leader.round = leader.round.min(last_round);
                 leader.last_round_without_lease = Round(0);
-                leader.rounds.clear();
-                leader.confirmed = (Round(0), now);
+                leader.rounds.retain(|(round, _)| *round <= last_round);
+                leader.confirmed = (leader.confirmed.0.min(last_round), now);
                 leader.disk = StallDetector::new(now);
                 leader.machine = StallDetector::new(now);
 
@@ -214,7 +222,7 @@ pub impl Node {
                     peer.heard_at = Some(now);
                     if let ProgressState::Replicate { in_flight } = &mut peer.state {
                         for sent in in_flight.iter_mut() {
-                            sent.round = Round(0);
+                            sent.round = sent.round.min(last_round);
                         }
                     }
                     if peer.caught_up {
@@ -226,6 +234,7 @@ pub impl Node {
                 }
             }
         }
+        last_round
     }
 }
 
