@@ -197,6 +197,11 @@ pub enum Fact<'a> {
         /// The server that the fact is about.
         server: ServerId,
     },
+    /// The disk of a server that is down was replaced with a copy, which may be older.
+    DiskSwapped {
+        /// The server that the fact is about.
+        server: ServerId,
+    },
     /// A server's data was lost or corrupted, so the server had to fail or fetch data from its
     /// peers.
     Lost {
@@ -325,6 +330,7 @@ impl Fact<'_> {
             | Self::ReadBegan { server, .. }
             | Self::ReadEnded { server, .. }
             | Self::DiskHarmed { server }
+            | Self::DiskSwapped { server }
             | Self::Lost { server, .. }
             | Self::Salvaged { server }
             | Self::ResourceUsage { server, .. } => server,

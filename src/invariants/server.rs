@@ -41,6 +41,8 @@ pub(super) struct Server {
     pub(super) recovering: bool,
     /// Whether a disk fault was injected, so that the disk may lose data at any time.
     pub(super) disk_harmed: bool,
+    /// Whether the server's next start is from a copy of its disk, which may be older.
+    pub(super) disk_swapped: bool,
     /// The disk has a snapshot that covers at least this index.
     pub(super) durable_snapshot: Index,
     /// The configuration that applies while the log has no configuration entry. It is the cluster's
@@ -86,6 +88,7 @@ impl Server {
             configuration: (Index(0), founding.clone()),
             recovering: false,
             disk_harmed: false,
+            disk_swapped: false,
             durable_snapshot: Index(0),
             founding,
             log: Vec::new(),

@@ -75,9 +75,13 @@ pub(super) fn lost(server: &Server, how: &str) -> Check {
         .holds(server.disk_harmed, || format!("the disk of {} is sound, but {how}", server.id))
 }
 
-/// Checks that the disk from which a server is about to start has lost nothing. The only exception
-/// is a disk that has lost everything, after which the server recovers from a quorum.
+/// Checks that the disk from which a server is about to start has lost nothing. The exceptions
+/// are a disk that was swapped on purpose, and one that has lost everything, after which the server
+/// recovers from a quorum.
 pub(super) fn started(cluster: &Cluster, server: &Server, disk: &DiskState<'_>) -> Check {
+    if server.disk_swapped {
+        return Ok(());
+    }
     // After a total loss, there is nothing to compare. The disk is then normally empty, but an
     // unobserved server may have written to it again since the loss.
     if disk.recovering && (disk.is_formatted() || server.unobserved) {

@@ -40,6 +40,7 @@ const STATEMENTS: &[&str] = &[
     "rate LINK NUMBER_OF_BITS",
     "try rate LINK unlimited",
     "timer SERVERS expire",
+    "disk-swap SERVERS",
     "entries-per-message COUNT",
     "request SERVERS",
     "request SERVERS client 2 append key [1]",

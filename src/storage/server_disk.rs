@@ -142,6 +142,17 @@ impl ServerDisk {
         }
     }
 
+    /// Exchanges the disk with its spare, which begins as a copy of it. The server must be down.
+    ///
+    /// # Errors
+    /// If the disk is plain memory.
+    pub fn swap_with_spare(&mut self) -> Result<(), ServerDiskError> {
+        let Self::Simulated(simulated) = self else { return Err(ServerDiskError::Memory) };
+        simulated.disk.swap_with_spare();
+        simulated.reopen();
+        Ok(())
+    }
+
     /// Returns how much space the disk takes; zero if its log cannot be read.
     pub fn sizes(&self) -> DiskUsage {
         match self {

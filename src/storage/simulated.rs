@@ -26,6 +26,8 @@ pub(super) struct SimulatedDisk(Rc<RefCell<Medium>>);
 /// The state that the handles of a disk share.
 struct Medium {
     files: BTreeMap<FileId, File>,
+    /// The files of the spare disk, once there is one.
+    spare: Option<BTreeMap<FileId, File>>,
     /// The last segment that was removed since the server started. A real disk may reuse the file
     /// of such a segment. So the next segment of the same size starts out with these old bytes
     /// instead of zeros.
@@ -41,6 +43,7 @@ struct Medium {
 }
 
 /// A file of a fixed size. Most packs stay nearly empty, so the zeros at the end are not stored.
+#[derive(Clone)]
 struct File {
     written: Vec<u8>,
     size: usize,
@@ -64,6 +67,7 @@ impl SimulatedDisk {
     pub(super) fn new(rng: ChaCha8Rng) -> Self {
         Self(Rc::new(RefCell::new(Medium {
             files: BTreeMap::new(),
+            spare: None,
             recycled: None,
             batch: None,
             speed: DiskSpeed::default(),
@@ -130,6 +134,13 @@ impl SimulatedDisk {
         let medium = &mut *self.0.borrow_mut();
         medium.files.clear();
         medium.recycled = None;
+    }
+
+    /// Exchanges the files with those of the spare disk, which begins as a copy of this one.
+    pub(super) fn swap_with_spare(&self) {
+        let Medium { files, spare, .. } = &mut *self.0.borrow_mut();
+        let spare = spare.get_or_insert_with(|| files.clone());
+        std::mem::swap(files, spare);
     }
 
     /// Returns an empty disk without faults, with a random number generator of its own.

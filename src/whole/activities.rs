@@ -9,7 +9,8 @@ use jangada_host::internal::LocalFuture;
 
 use crate::cluster::Cluster;
 use crate::operator::{
-    certificates, chores, clock_jumps, disasters, members, oversight, quorum_loss, salvage,
+    certificates, chores, clock_jumps, disasters, disk_changes, members, oversight, quorum_loss,
+    salvage,
 };
 use crate::random::Rng;
 use crate::violation::Check;
@@ -65,6 +66,10 @@ pub(crate) const EXTRA_USES: &[Activity] = table! {
     "slow-uploads", 4, users::s3::crowd::slow_uploads;
     "clock-jumps", 10, clock_jumps::jump_clocks;
     "lose-quorum", 8, quorum_loss::lose_quorum;
+    "replace-every-disk", 4, disk_changes::replace_every_disk;
+    "lose-disk-early", 3, disk_changes::lose_disk_early;
+    "roll-back-disk", 2, disk_changes::roll_back_disk;
+    "clone-server", 2, disk_changes::clone_server;
 };
 
 /// The faults, and the chores of the operator. When these have ended, the cluster must become

@@ -87,7 +87,7 @@ impl Trace {
         match *fact {
             Fact::Started { server, ref disk } => self.start(server, disk),
             Fact::Ended { server } => self.end(server),
-            Fact::Salvaged { .. } => self.has_ended = true,
+            Fact::Salvaged { .. } | Fact::DiskSwapped { .. } => self.has_ended = true,
             Fact::Durable { server, write } => self.sync(server, write),
             Fact::WroteVote { server, write, term, voted_for } => {
                 let event = match voted_for {

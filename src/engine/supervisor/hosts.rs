@@ -157,6 +157,7 @@ impl Supervisor {
                 seam: self.options.seam,
                 apply_delay: host.apply_delay,
                 black_box: None,
+                holds_first_entry: false,
             }))
         };
 
@@ -230,6 +231,24 @@ impl Supervisor {
             }
             self.network.set_cluster(id, self.cluster);
             self.start_or_fail(id);
+        }
+        Ok(())
+    }
+
+    /// Exchanges the disks of servers with their spare disks. All selected servers must be down.
+    pub(super) fn swap_disks(&mut self, servers: &Servers) -> Result<(), OrderError> {
+        let ids = self.network.resolve(servers)?;
+        if let Some(id) = ids.iter().find(|id| self.network.running(**id).is_some()) {
+            return Err(OrderError::MustBeDown(*id));
+        }
+
+        for id in ids {
+            let Some(host) = self.hosts.get_mut(&id) else { continue };
+            // All disks are of one kind, so this fails for the first server or for none.
+            host.disk.swap_with_spare().map_err(|_| OrderError::MemoryDisk(id))?;
+            // An on-disk state machine has no spare, and is rebuilt from the log.
+            host.machine.destroy();
+            self.recorder.report(&Fact::DiskSwapped { server: id });
         }
         Ok(())
     }

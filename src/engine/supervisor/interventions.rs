@@ -146,6 +146,7 @@ impl Supervisor {
             Intervention::Timer { servers, action } => {
                 self.hold_timers(&servers, action == TimerAction::Hold)?;
             }
+            Intervention::SwapDisks(servers) => self.swap_disks(&servers)?,
             Intervention::Rate { links, rate } => self.network.set_rate(&links, rate),
             Intervention::Messages { action, choice } => {
                 return self.network.intercept(action, &choice);

@@ -212,6 +212,13 @@ impl Monitor {
                 server.disk_harmed = true;
                 Ok(())
             }
+            // The server cannot help forgetting. The other properties show whether that does harm.
+            Fact::DiskSwapped { server: id } => {
+                server.disk_swapped = true;
+                server.disk_harmed = true;
+                self.one_vote_a_term.forget(id);
+                Ok(())
+            }
             Fact::Lost { how, .. } => stable_storage::lost(server, how),
             Fact::ResourceUsage { server: id, what, count, limit } => {
                 memory_bounds::check(id, what, count, limit)

@@ -28,7 +28,7 @@ use super::random::{SimRng, ms};
 use super::{Fault, locks};
 
 /// The usual time limit of an expectation.
-const WITHIN: Duration = Duration::from_secs(5);
+pub(super) const WITHIN: Duration = Duration::from_secs(5);
 /// How many times the final membership is ordered, because an order is refused while another change
 /// is in progress.
 const TRIES: usize = 4;
@@ -47,6 +47,8 @@ pub(super) struct LivenessCheck<'a> {
     /// Whether the world has clients that contend for locks.
     pub(super) has_locks: bool,
     pub(super) rng: &'a mut SimRng,
+    /// The random numbers for `change_disks`, if the world may change disks.
+    pub(super) disk_rng: Option<SimRng>,
     /// The checks so far.
     pub(super) statements: Vec<Statement>,
 }
@@ -75,6 +77,9 @@ impl LivenessCheck<'_> {
             self.statements.extend(locks::outlive_a_holder());
             self.expect(Expectation::Progress { within: WITHIN });
             self.wait(ms(100));
+        }
+        if let Some(mut rng) = self.disk_rng.take() {
+            self.change_disks(&mut rng);
         }
         if !self.paper {
             self.trial();
@@ -310,20 +315,20 @@ impl LivenessCheck<'_> {
     }
 
     /// Adds an order that must succeed.
-    fn order(&mut self, order: Order) {
+    pub(super) fn order(&mut self, order: Order) {
         self.statements.push(Statement::Order(order));
     }
 
     /// Adds an order that may be refused.
-    fn attempt(&mut self, order: Order) {
+    pub(super) fn attempt(&mut self, order: Order) {
         self.statements.push(Statement::Try(order));
     }
 
-    fn expect(&mut self, expectation: Expectation) {
+    pub(super) fn expect(&mut self, expectation: Expectation) {
         self.statements.push(Statement::Expect(expectation));
     }
 
-    fn wait(&mut self, time: Duration) {
+    pub(super) fn wait(&mut self, time: Duration) {
         self.statements.push(Statement::Wait(Wait::Time(time)));
     }
 }

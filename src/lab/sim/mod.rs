@@ -29,6 +29,7 @@ mod all_commands;
 mod batch;
 pub(crate) mod custom_machine;
 mod deposed;
+mod disk_changes;
 mod faults;
 mod liveness;
 mod locks;

@@ -32,6 +32,11 @@ impl SimRng {
         Self::of_stream(seed, u64::MAX - 2).0
     }
 
+    /// Returns an independent stream for the replacements of disks that follow a world's faults.
+    pub(super) fn for_disks(seed: u64) -> Self {
+        Self::of_stream(seed, u64::MAX - 3)
+    }
+
     /// Returns one stream of a seed's random numbers. Callers count `stream` down from `u64::MAX`,
     /// because the sandbox that runs the world uses the low stream numbers of the same seed.
     fn of_stream(seed: u64, stream: u64) -> Self {

@@ -118,7 +118,9 @@ impl World {
         // Inject the faults, and generate the checks that follow them.
         let mut injector = FaultInjector::new(servers, faults, rng, script);
         plan.inject_faults(&mut injector, first_fault_at);
-        let mut checks = plan.closing_checks(&mut injector, paper, has_locks);
+        let has_disk_faults = options.profile.faults().contains(&Fault::LostDisk);
+        let disk_rng = (has_disk_faults && machine.is_none()).then(|| SimRng::for_disks(seed));
+        let mut checks = plan.closing_checks(&mut injector, disk_rng, paper, has_locks);
         let FaultInjector { rng, mut script, .. } = injector;
 
         // Everything so far was generated for the file store. Adapt it to a custom state machine.
@@ -221,6 +223,7 @@ impl Plan {
     fn closing_checks(
         &self,
         injector: &mut FaultInjector<'_>,
+        disk_rng: Option<SimRng>,
         paper: bool,
         has_locks: bool,
     ) -> Vec<Statement> {
@@ -234,6 +237,7 @@ impl Plan {
             paper,
             has_locks,
             rng: injector.rng,
+            disk_rng,
             statements: Vec::new(),
         };
         check.generate()

@@ -61,6 +61,11 @@ pub(super) fn timer(c: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::Intervene(Intervention::Timer { servers, action }))
 }
 
+/// Parses `disk-swap SERVERS`.
+pub(super) fn disk_swap(c: &mut Cursor<'_>) -> Result<Statement> {
+    value::servers(c).map(Intervention::SwapDisks).map(Statement::Intervene)
+}
+
 /// Parses `request SERVERS [commands NUMBER|client ...]`, which is for `jangada exercise`, where
 /// the servers run a student's implementation of Raft. By default, it sends commands to that Raft.
 /// With `client`, it calls the student's key-value service instead.

@@ -43,6 +43,8 @@ const RESTART: Duration = Duration::from_millis(200);
 
 pub(crate) struct Machine {
     pub(crate) id: ServerId,
+    /// The machine's number on the network. It is the server's ID, except for a clone.
+    host: u64,
     pub(crate) drive: Drive,
     /// The path of the data directory.
     pub(crate) data: &'static Path,
@@ -99,8 +101,21 @@ impl Machine {
         data: &'static str,
         rng: &mut Rng,
     ) -> Rc<Self> {
+        Self::add_at(cluster, id, id.0, drive, data, rng)
+    }
+
+    /// Like `add`, for a machine with this number on the network.
+    pub(crate) fn add_at(
+        cluster: &Cluster,
+        id: ServerId,
+        host: u64,
+        drive: Drive,
+        data: &'static str,
+        rng: &mut Rng,
+    ) -> Rc<Self> {
         let machine = Rc::new(Self {
             id,
+            host,
             drive,
             data: Path::new(data),
             skew: Arc::default(),
@@ -126,11 +141,11 @@ impl Machine {
     }
 
     pub(crate) fn address(&self, port: Port) -> SocketAddr {
-        (ip_of(self.id.0), if port == Port::S3 { S3_PORT } else { API_PORT }).into()
+        (ip_of(self.host), if port == Port::S3 { S3_PORT } else { API_PORT }).into()
     }
 
     pub(crate) fn host(&self) -> Hosts {
-        Hosts::only(self.id.0)
+        Hosts::only(self.host)
     }
 
     pub(crate) fn identity(&self, cluster: &Cluster) -> Identity {
@@ -239,7 +254,7 @@ impl Machine {
         self.starts.update(|it| it + 1);
 
         // Start the server in a task set of its own, with a simulated network, clock and drive.
-        let interface = cluster.network.interface(self.id.0);
+        let interface = cluster.network.interface(self.host);
         let clock = skewed_clock(cluster.wall_clock(), self.skew.clone());
         let computer = Computer::new(interface.clone(), rng.fork());
         let environment =

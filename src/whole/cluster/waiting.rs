@@ -84,7 +84,7 @@ pub(crate) async fn catch_up(cluster: &Cluster, machine: &Machine) -> Check {
     .await
 }
 
-async fn status(cluster: &Cluster, machine: &Machine) -> Result<Status, String> {
+pub(crate) async fn status(cluster: &Cluster, machine: &Machine) -> Result<Status, String> {
     serde_json::from_str(&cluster.get(machine, "/v1/cluster").await?).map_err(|it| it.to_string())
 }
 

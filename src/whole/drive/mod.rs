@@ -113,6 +113,11 @@ impl Drive {
         copy
     }
 
+    /// Replaces the files with those of a copy. No process may be running.
+    pub(crate) fn revert_to(&self, copy: &Self) {
+        self.state().root = copy.state().root.copy();
+    }
+
     /// Returns the file system as the current process sees it. The handle can write until the next
     /// `kill` or `crash`.
     pub(crate) fn files(&self) -> Arc<dyn FileSystem> {

@@ -211,10 +211,17 @@ pub(crate) async fn delete_data(cluster: &Cluster, rng: &mut Rng) -> Check {
     Ok(())
 }
 
+/// Wipes the disk of the expendable machine.
+pub(crate) async fn wipe_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
+    if let Some(machine) = expendable(cluster, rng).await {
+        replace_disk(cluster, &machine, rng).await;
+    }
+    Ok(())
+}
+
 /// Wipes the disk of a server. The operator then runs `jangada join` as the manual says, or just
 /// repeats the server's initial setup.
-pub(crate) async fn wipe_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
-    let Some(machine) = expendable(cluster, rng).await else { return Ok(()) };
+pub(super) async fn replace_disk(cluster: &Cluster, machine: &Machine, rng: &mut Rng) {
     let _downtime = machine.stop(Signal::Kill).await;
     let setup = &cluster.setup;
     cluster.note(format_args!("{machine} loses its disk"));
@@ -228,12 +235,11 @@ pub(crate) async fn wipe_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
     if !is_sole_founder && rng.chance(0.7) {
         // A server that bootstraps from its settings needs no command. Otherwise run `jangada
         // init`.
-        let Some(level) = setup.init_level else { return Ok(()) };
+        let Some(level) = setup.init_level else { return };
         let identity = machine.identity(cluster);
         if machine.drive.init(machine.data, &identity, &setup.founders, level).is_ok() {
-            return Ok(());
+            return;
         }
     }
     machine.rejoin(cluster).await;
-    Ok(())
 }

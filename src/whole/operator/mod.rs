@@ -6,6 +6,7 @@ pub(crate) mod certificates;
 pub(crate) mod chores;
 pub(crate) mod clock_jumps;
 pub(crate) mod disasters;
+pub(crate) mod disk_changes;
 mod empty_volumes;
 pub(crate) mod members;
 pub(crate) mod oversight;

@@ -37,6 +37,10 @@ pub enum Intervention {
         /// What is done to the timers.
         action: TimerAction,
     },
+    /// Exchanges the disks of servers that are down with their spare disks. A server's spare begins
+    /// as a copy of its disk, so the first swap only makes that copy, and the second rolls the disk
+    /// back. With further swaps, the server and its clone take turns.
+    SwapDisks(Servers),
     /// Limits the bandwidth of links, or removes the limit.
     Rate {
         /// The links that are limited.
@@ -204,7 +208,8 @@ impl Intervention {
     /// Returns every selection of servers in the intervention.
     pub fn servers_mut(&mut self) -> Vec<&mut Servers> {
         match self {
-            Self::Request { servers, .. }
+            Self::SwapDisks(servers)
+            | Self::Request { servers, .. }
             | Self::Call { servers, .. }
             | Self::Timer { servers, .. } => vec![servers],
             Self::Rate { links, .. }
@@ -315,6 +320,7 @@ impl Display for Intervention {
                 };
                 write!(f, "timer {servers} {action}")
             }
+            Self::SwapDisks(servers) => write!(f, "disk-swap {servers}"),
             Self::Request { servers, count: 1 } => write!(f, "request {servers}"),
             Self::Request { servers, count } => write!(f, "request {servers} commands {count}"),
             Self::Call { servers, call: ServiceCall { client, action } } => {

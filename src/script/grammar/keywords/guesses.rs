@@ -38,6 +38,7 @@ const DESTRUCTIVE: &[&str] = &[
     "salvage",
     "rejoin",
     "disk-destroy",
+    "disk-swap",
     "disk-lose",
     "disk-fail",
     "disk-tear",

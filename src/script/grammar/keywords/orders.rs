@@ -317,6 +317,14 @@ pub(super) const DISKS: &[Keyword] = &[
         grammar: Grammar::Order(|c| orders::disk_fault(c, DiskFault::Destroy)),
     },
     Keyword {
+        names: &["disk-swap"],
+        usage: "disk-swap SERVERS",
+        help: "Swaps the disks of servers that are down with copies, made at the first swap",
+        example: "disk-swap 2",
+        arguments: "SERVERS",
+        grammar: Grammar::Order(interventions::disk_swap),
+    },
+    Keyword {
         names: &["disk-mend"],
         usage: "disk-mend SERVERS",
         help: "Ends latency, full disks and pending faults; corrupted data stays corrupted",
