@@ -230,6 +230,7 @@ module raft {
   pure def vote(c: Cluster, id: Id, me: Server, term: int, candidate: Id): Verdict =
     if (term != me.stored.term) Forbidden("a server votes in its own term")
     else if (me.stored.vote != NOBODY) Forbidden("a server votes once in a term")
+    else if (me.stored.isRecovering and term != 1) Forbidden("a recovering server votes in term 1")
     else if (not(me.mayGrant(c.link(term, candidate, id).voteRequests)))
       Forbidden("a vote goes to a candidate that has asked for it with an up-to-date log")
     else Allowed(c.withServer(id, me.write({ ...me.stored, vote: candidate })))
@@ -385,7 +386,7 @@ module raft {
   ///   servers have committed it, and the server has stored it. Then the server has everything that
   ///   its old disk has helped to commit, and no candidate that lacks the entry can win any more.
   /// - The cluster is new. The server has voted for a candidate with an empty log, or a quorum
-  ///   would vote for its own empty log.
+  ///   would vote for its own empty log. Once it has heard of an election, it needs all voters.
   pure def recover(c: Cluster, id: Id, me: Server): Verdict = {
     val term = me.stored.term
     val hasEntry = c.wasTold(id, term, sent => sent.rejoins.exists(entry => and {
@@ -393,7 +394,10 @@ module raft {
       entry.index <= me.commit,
       me.hasDurably({ term: term, index: entry.index }),
     }))
-    val isNew = me.mayBootstrap() and (me.stored.vote != NOBODY or c.hasWonPreVote(id, term + 1))
+    val isUnanimous = c.founders.incoming
+      .forall(voter => voter == id or c.link(term + 1, voter, id).hasGrantedPreVote)
+    val mayStand = if (term == 0) c.hasWonPreVote(id, 1) else isUnanimous
+    val isNew = me.mayBootstrap() and (me.stored.vote != NOBODY or mayStand)
 
     if (not(me.stored.isRecovering)) Forbidden("only a recovering server recovers")
     else if (not(hasEntry or isNew)) Forbidden("a recovery waits for its entry to be committed")
@@ -514,6 +518,17 @@ module raft {
     if (count >= me.disks.length()) Forbidden("only a requested write becomes durable")
     else Allowed(c.flush(id, { ...me, disks: me.disks.slice(count, me.disks.length()) }))
 
+  /// Replaces a lost disk. The bootstrap assumes that no request for a vote, and no pre-vote, from
+  /// before the loss reaches a reinitialized server.
+  pure def format(c: Cluster, id: Id, me: Server, isFounder: bool): Cluster = {
+    pure def expire(old: Link): Link = { ...old, voteRequests: Set(), hasGrantedPreVote: false }
+    pure def expireAll(t: Term): Term =
+      { ...t, links: t.links.keys().mapBy(peer => t.links.get(peer).setBy(id, expire)) }
+    val terms = c.terms.foldl([], (done, t) => done.append(expireAll(t)))
+    val formatted = c.withServer(id, newServer(isFounder, true, me.life))
+    if (isFounder and me.life > 0) { ...formatted, terms: terms } else formatted
+  }
+
   /// What a starting server finds on its disk. Its snapshot ends at the index `commit`.
   type Found = { term: int, vote: Id, last: Position, isRecovering: bool, commit: int }
 
@@ -564,7 +579,7 @@ module raft {
     val me = c.servers.get(id)
     if (me.role == Down) match event {
       | Start(found) => start(c, id, me, found)
-      | Format(isFounder) => Allowed(c.withServer(id, newServer(isFounder, true, me.life)))
+      | Format(isFounder) => Allowed(format(c, id, me, isFounder))
       | _ => Forbidden("a server that is down does nothing")
     }
     else match event {

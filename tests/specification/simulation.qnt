@@ -167,9 +167,11 @@ module simulation {
   }
 
   /// Replaces a disk, unless another founder is recovering, so that the cluster would get stuck.
-  pure def loseDisk(c: Cluster, id: Id): Cluster = {
+  /// The other founders have then heard of an election, so the server may be reinitialized.
+  pure def loseDisk(c: Cluster, id: Id, reinitializes: bool): Cluster = {
     val isWell = FOUNDERS.exclude(Set(id)).forall(other => not(c.storedBy(other).isRecovering))
-    if (isWell) c.attempt(id, Crash).attempt(id, Format(false)).restart(id, 0) else c
+    val format = Format(reinitializes and id.in(FOUNDERS))
+    if (isWell) c.attempt(id, Crash).attempt(id, format).restart(id, 0) else c
   }
 
   /// Adds the servers on the same side as `id` to a move.
@@ -215,7 +217,7 @@ module simulation {
         else if (dice <= 70) cluster.propose(leader).replicate(ofLeader, false)
         else if (dice <= 85) cluster.rejoin(ofLeader).replicate(ofLeader, false)
         else if (theme == "voters") cluster.changeVoters(ofLeader).replicate(ofLeader, false)
-        else if (theme == "disks" and dice > 92) cluster.loseDisk(anyone)
+        else if (theme == "disks" and dice > 92) cluster.loseDisk(anyone, back > 3)
         else cluster.replicate(ofLeader, false),
     }
   }
