@@ -15,7 +15,7 @@ check_format() {
     local manifest
     needs rustfmt
     cargo fmt --all --check -- src/exercise/solutions/rust/main.rs || return 1
-    for manifest in benches/*/Cargo.toml tests/fuzz/Cargo.toml tests/exercise/tikv/Cargo.toml; do
+    for manifest in benches/*/Cargo.toml tests/{fuzz,porcupine,exercise/tikv}/Cargo.toml; do
         cargo fmt --check --manifest-path "$manifest" || return 1
     done
 }

@@ -65,3 +65,13 @@ check_later_mistakes() {
 check_solutions() {
     build_optimized && JANGADA_THOROUGH=1 test_program exercise "${as_optimized[@]:?}" -- the_stages
 }
+
+# Has Porcupine judge the histories of the torture tests and of some seeds, which jangada's own checker must agree with.
+check_porcupine() {
+    local histories=$PWD/target/histories package=(--manifest-path tests/porcupine/Cargo.toml "${as_separate[@]:?}")
+    needs linux clippy
+    rm -rf "$histories" && mkdir -p "$histories" && build_program || return 1
+    JANGADA_HISTORIES=$histories test_program daemon -- torture::servers_that_are_killed torture::mixed_load || return 1
+    clippy "${package[@]}" --all-targets || return 1
+    JANGADA=$PWD/target/debug/jangada JANGADA_HISTORIES=$histories cargo_test "${package[@]}" -- --nocapture
+}

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::JoinHandle;
@@ -80,6 +81,14 @@ pub(super) struct Tally {
     not_done: u64,
     unknown: u64,
     rounds: u64,
+}
+
+/// Writes a history to a new file in `folder`, and returns the file's path.
+fn save(history: &History, folder: &Path) -> PathBuf {
+    let path = folder.join(format!("jangada-history-{}.jsonl", uuid::Uuid::new_v4()));
+    let mut file = std::fs::File::create(&path).expect("a file");
+    history.write_lines(&mut file).expect("it can be written");
+    path
 }
 
 impl Clients {
@@ -175,11 +184,12 @@ impl Clients {
             self.shared.records().rounds.remove(&round).map(|(history, _)| history)
         });
         let history = history.expect("there were calls");
+        if let Some(folder) = std::env::var_os("JANGADA_HISTORIES") {
+            save(&history, Path::new(&folder));
+        }
         let check = std::thread::spawn(move || {
             if let Err(error) = check_linearizable(&history) {
-                let path = std::env::temp_dir().join(format!("jangada-history-{round}.jsonl"));
-                let mut file = std::fs::File::create(&path).expect("a file");
-                history.write_lines(&mut file).expect("it can be written");
+                let path = save(&history, &std::env::temp_dir());
                 panic!("round {round}, kept in {}: {error}", path.display());
             }
         });

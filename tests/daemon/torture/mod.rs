@@ -4,7 +4,7 @@
 //!
 //! `JANGADA_TORTURE_CYCLES` sets the number of cycles, and `JANGADA_TORTURE_SEED` the
 //! seed of the faults. A seed does not reproduce a run: the timing of processes and system still
-//! varies.
+//! varies. If `JANGADA_HISTORIES` names a folder, every history is saved there.
 
 mod clients;
 mod counter;
