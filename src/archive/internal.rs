@@ -2,6 +2,8 @@
 //! stable API, and may change in any release.
 
 pub use crate::format::{Archive, Key};
+#[cfg(feature = "fuzzing")]
+pub use crate::fuzzing::objects;
 pub use crate::predecessors::{Predecessors, is_most_of};
 pub use crate::read::{Chunks, Files, Point, Points, batches, intact_extents};
 pub use crate::store::{

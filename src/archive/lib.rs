@@ -19,6 +19,8 @@
 #![forbid(unsafe_code)]
 
 mod format;
+#[cfg(feature = "fuzzing")]
+mod fuzzing;
 #[doc(hidden)]
 pub mod internal;
 mod predecessors;

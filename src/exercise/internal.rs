@@ -3,6 +3,8 @@
 
 pub use crate::check::{Check, Failure};
 pub use crate::finding::Finding;
+#[cfg(feature = "fuzzing")]
+pub use crate::fuzzing::answers;
 pub use crate::node::Node;
 pub use crate::program::Program;
 pub use crate::sandbox::{install, read_scenario, trace};

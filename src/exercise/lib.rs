@@ -29,6 +29,8 @@ mod blanks;
 mod check;
 mod clients;
 mod finding;
+#[cfg(feature = "fuzzing")]
+mod fuzzing;
 mod history;
 #[doc(hidden)]
 pub mod internal;

@@ -66,3 +66,8 @@ pub mod prelude {
     pub use crate::config::s3::S3SettingsExt as _;
     pub use crate::http::access::tokens::TokensExt as _;
 }
+
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing {
+    pub use crate::config::fuzzing::*;
+}

@@ -220,7 +220,7 @@ impl Archive {
 
     /// Encrypts `plain` as a whole, and returns the bytes of the object: the salt, followed by the
     /// ciphertext.
-    fn seal(&self, name: &str, salt: &[u8; SALT_BYTES], plain: &[u8]) -> Bytes {
+    pub(crate) fn seal(&self, name: &str, salt: &[u8; SALT_BYTES], plain: &[u8]) -> Bytes {
         let mut object = salt.to_vec();
         self.key.cipher(salt, name).seal(0, plain, &mut object);
         object.into()

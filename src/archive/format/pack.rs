@@ -26,7 +26,7 @@ use crate::Result;
 /// A pack begins with its salt and the number of entries in its index.
 const HEADER_BYTES: usize = SALT_BYTES + 4;
 /// The size of an entry of the index, which holds the ID and the length of one chunk.
-const ENTRY_BYTES: usize = 36;
+pub(crate) const ENTRY_BYTES: usize = 36;
 /// The size of the first request for an index. It covers the whole index if the pack consists of a
 /// few large chunks.
 const FIRST_READ: u64 = 4096;

@@ -8,6 +8,8 @@
 
 pub(crate) mod archive;
 pub(crate) mod file;
+#[cfg(feature = "fuzzing")]
+pub(crate) mod fuzzing;
 pub(crate) mod keys;
 pub(crate) mod layers;
 pub(crate) mod limits;

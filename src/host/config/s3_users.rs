@@ -122,7 +122,7 @@ fn check_secret(text: &str) -> Result<String, String> {
 }
 
 /// Parses the text of the file `s3-users`, and appends its users to `users`.
-fn add_users(users: &mut Vec<S3User>, text: &str) -> Result<(), String> {
+pub(super) fn add_users(users: &mut Vec<S3User>, text: &str) -> Result<(), String> {
     // The limit applies to the file alone, so the user of `s3-access-key` does not count.
     let max_users = users.len() + MAX_USERS;
     for (number, line) in (1..).zip(text.lines()) {
