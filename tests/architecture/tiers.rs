@@ -1,5 +1,5 @@
-//! These tests make sure that every check runs somewhere: `scripts/checks/tiers.txt` assigns each to
-//! a tier, and no attribute hides a test from all of them.
+//! These tests make sure that every check runs somewhere: `scripts/checks/tiers.txt` assigns each
+//! to a tier, and no attribute hides a test from all of them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -97,6 +97,18 @@ fn every_check_is_in_exactly_one_tier() {
         assert!(listed.contains(check), "add `{check}` to a line of scripts/checks/tiers.txt");
     }
     assert_eq!(listed, checks, "scripts/checks/tiers.txt has an unknown or repeated name");
+}
+
+#[test]
+fn every_guarantee_names_checks_that_exist() {
+    let page = include_str!("../../docs/guarantees.md");
+    let (_, table) = page.split_once("| checks |\n").expect("the page lists the assumptions");
+    for row in table.lines().skip(1).take_while(|line| line.starts_with('|')) {
+        let checks = row.rsplit('|').nth(1).expect("a row has cells");
+        for check in checks.split(',').map(|name| name.trim_matches([' ', '`'])) {
+            assert!(listed("").contains(&check), "`{check}` is no check: {row}");
+        }
+    }
 }
 
 /// `scripts/check` would overlook a set with any other name, or take a check for that set.
