@@ -85,7 +85,9 @@ fn snapshots_are_taken_and_installed() {
     Case::new(2, extra).assert_safe(&events);
     Case::new(1, ExtraBounds { lost_disks: 1, ..extra }).assert_safe(&events);
 
-    let mut with_command = Case::new(1, extra).with_slow_disks().with_a_crash();
+    // A leader keeps the entries that a follower lacks until its second snapshot.
+    let twice = ExtraBounds { snapshots: 2, ..extra };
+    let mut with_command = Case::new(1, twice).with_slow_disks().with_a_crash();
     with_command.bounds.entries = 1;
     with_command.assert_safe(&events);
 }
