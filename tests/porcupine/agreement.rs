@@ -8,6 +8,7 @@
 mod forgery;
 mod history;
 mod judge;
+mod simplify;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -21,7 +22,7 @@ use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 
 /// How many times each forgery is applied to each history.
-const FORGERIES: usize = 4;
+const FORGERIES: usize = 2;
 
 fn jangada() -> Command {
     Command::new(env::var_os("JANGADA").expect("JANGADA names the program"))

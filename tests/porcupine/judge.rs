@@ -8,6 +8,7 @@ use std::sync::Arc;
 use porcupine_rs::Model;
 
 use crate::history::{Call, Operation, Outcome};
+use crate::simplify::simplify;
 
 /// The most steps of the model in one search. Porcupine's own limit is a time, with which a verdict
 /// would depend on the machine.
@@ -32,21 +33,31 @@ type Files = BTreeMap<Arc<str>, Arc<str>>;
 struct FileStore;
 
 impl Model for FileStore {
-    type State = Files;
-    type Op = Call;
+    /// `None` once the history has ended.
+    type State = Option<Files>;
+    /// `None` is the end of the history, which follows all responses.
+    type Op = Option<Arc<Call>>;
     type Metadata = ();
 
-    fn init() -> Files {
-        Files::new()
+    fn init() -> Option<Files> {
+        Some(Files::new())
     }
 
-    fn step(files: &Files, call: &Call) -> (bool, Files) {
+    fn step(files: &Option<Files>, call: &Option<Arc<Call>>) -> (bool, Option<Files>) {
         STEPS.set(STEPS.get() + 1);
+        let (Some(files), Some(call)) = (files, call) else { return (true, None) };
+
+        // A call with an unknown outcome is placed only where it has an effect, or after the end.
         let mut after = files.clone();
         let outcome = perform(&mut after, &call.operation);
-        let fits = *call.outcome() == Outcome::Unknown || *call.outcome() == outcome;
-        // If every step fails, the search ends at once.
-        (fits && STEPS.get() <= MAX_STEPS, after)
+        let fits = match (&call.operation, call.outcome()) {
+            (_, Outcome::Unknown) => outcome == Outcome::Done,
+            // If the source is missing and the target exists, a store may give either refusal.
+            (Operation::Rename { to, .. }, Outcome::NameExists) => files.contains_key(to.as_str()),
+            (_, recorded) => outcome == *recorded,
+        };
+        // If every step fails, the search ends soon.
+        (fits && STEPS.get() <= MAX_STEPS, Some(after))
     }
 }
 
@@ -102,23 +113,26 @@ fn perform(files: &mut Files, operation: &Operation) -> Outcome {
 
 /// Returns Porcupine's verdict on a history.
 pub(crate) fn judge(calls: &[Call]) -> Verdict {
-    let verdicts = independent_groups(calls).into_iter().map(judge_group);
+    let verdicts = simplify(calls).into_iter().map(judge_group);
     verdicts.max().unwrap_or(Verdict::Linearizable)
 }
 
-fn judge_group(calls: Vec<&Call>) -> Verdict {
-    let to_operation = |call: &Call| {
-        // A call with an unknown outcome never returns. If it had no effect, it can be placed last.
-        let answer = call.answer.as_ref().filter(|answer| answer.outcome != Outcome::Unknown);
-        porcupine_rs::Operation::<FileStore> {
-            client_id: None,
-            call_time: call.invoked,
-            return_time: answer.map_or(i64::MAX, |answer| answer.at),
-            op: call.clone(),
-            metadata: None,
-        }
+fn judge_group(calls: Vec<Call>) -> Verdict {
+    let operation = |op, call_time, return_time| porcupine_rs::Operation::<FileStore> {
+        client_id: None,
+        call_time,
+        return_time,
+        op,
+        metadata: None,
     };
-    let operations = Vec::from_iter(calls.into_iter().map(to_operation));
+    let mut operations = vec![operation(None, i64::MAX - 1, i64::MAX)];
+    for call in calls {
+        // A call with an unknown outcome never returns.
+        let answer = call.answer.as_ref().filter(|answer| answer.outcome != Outcome::Unknown);
+        let return_time = answer.map_or(i64::MAX, |answer| answer.at);
+        let call_time = call.invoked;
+        operations.push(operation(Some(Arc::new(call)), call_time, return_time));
+    }
 
     STEPS.set(0);
     if porcupine_rs::check_operations(&operations) {
@@ -128,29 +142,4 @@ fn judge_group(calls: Vec<&Call>) -> Verdict {
     } else {
         Verdict::Violated
     }
-}
-
-/// Divides the calls that matter into groups that have no file in common.
-fn independent_groups(calls: &[Call]) -> Vec<Vec<&Call>> {
-    let matters = |call: &&Call| match call.outcome() {
-        Outcome::NotDone => false,
-        Outcome::Unknown => !matches!(call.operation, Operation::Read { .. }),
-        _ => true,
-    };
-
-    // Each name belongs to the group of one name. A call with two names merges their groups.
-    let mut group_of = BTreeMap::new();
-    for call in calls.iter().filter(matters) {
-        let names = call.names().into_iter();
-        let groups = Vec::from_iter(names.map(|name| *group_of.entry(name).or_insert(name)));
-        for group in group_of.values_mut().filter(|group| groups.contains(group)) {
-            *group = groups[0];
-        }
-    }
-
-    let mut groups = BTreeMap::<_, Vec<_>>::new();
-    for call in calls.iter().filter(matters) {
-        groups.entry(group_of[call.names()[0]]).or_default().push(call);
-    }
-    groups.into_values().collect()
 }
