@@ -72,11 +72,6 @@ enum Source {
     Query(Box<blake3::OutputReader>),
 }
 
-/// Returns the names of the functions that can use the current time or a random number.
-pub(super) fn volatile_functions() -> impl Iterator<Item = &'static str> {
-    DATE_FUNCTIONS.into_iter().map(|(name, ..)| name).chain(["random", "randomblob"])
-}
-
 /// Replaces the functions of `db`, and returns the handle through which the caller sets their time
 /// and their random numbers.
 ///

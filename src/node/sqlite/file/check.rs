@@ -9,13 +9,12 @@ use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension, Row};
 
 use crate::DiskResult;
 use crate::sqlite::catalog::{self, Kind, OWN_TABLE, Object, Storage, quoted};
-use crate::sqlite::functions::volatile_functions;
 use crate::sqlite::machine::with_schema;
 use crate::sqlite::pages::with_suffix;
 use crate::sqlite::rules::MODULES;
 use crate::sqlite::schema_check::{check_beside_search_tables, check_rowid_has_name};
 use crate::sqlite::session::Session;
-use crate::sqlite::tokens::{Token, tokens};
+use crate::sqlite::tokens::tokens;
 use crate::sqlite::value::MAX_VALUE_BYTES;
 
 /// Copies `source` to `copy`, and checks the copy. Returns the file's version: the number of
@@ -46,7 +45,7 @@ pub(super) fn copy_and_check(source: &Path, copy: &Path, migrations: &[&str]) ->
     // Check the data.
     objects.iter().try_for_each(|object| recompute_indexes(db, object))?;
     check_integrity(db)?;
-    objects.iter().try_for_each(|object| check_constraints(db, object))?;
+    objects.iter().try_for_each(|object| check_constraints(&session, object))?;
     check_row_sizes(db)?;
     session.check_foreign_keys()?;
     objects.iter().try_for_each(|object| check_rowids(db, object))?;
@@ -216,57 +215,54 @@ fn check_integrity(db: &Connection) -> DiskResult {
 
 /// Rejects a table with a row that violates a `CHECK` constraint.
 ///
-/// A constraint that uses the time or a random number need hold only when its row is written.
-/// SQLite evaluates all constraints of a table or none, so such a table is skipped.
-fn check_constraints(db: &Connection, object: &Object) -> DiskResult {
+/// A constraint that reads the current time or a random number need hold only when its row is
+/// written, so its result is ignored. SQLite's own check covers all constraints of a table at once,
+/// so this function evaluates each one in a query.
+fn check_constraints(session: &Session, object: &Object) -> DiskResult {
     if object.kind != Kind::Table {
-        return Ok(());
-    }
-    let constraints = tokens_of_constraints(&object.sql);
-    if constraints.is_empty() || uses_time_or_chance(&constraints) {
         return Ok(());
     }
 
     let name = &object.name;
-    db.pragma_update(None, "ignore_check_constraints", false)?;
-    let reports: Vec<String> = catalog::describe(db, "quick_check", name, |row| row.get(0))
-        .map_err(|error| format!("a `CHECK` constraint of `{name}` fails: {error}"))?;
-    if reports == ["ok"] {
-        return Ok(());
+    for condition in conditions_of_constraints(&object.sql) {
+        let violations = format!("SELECT 1 FROM {} WHERE NOT {condition}", quoted(name));
+        session.sources().has_used_entry = false;
+        let is_violated = session.db.prepare(&violations).and_then(|mut it| it.exists([]));
+        if session.sources().has_used_entry {
+            continue;
+        }
+
+        let constraint = format!("`CHECK {condition:.200}`");
+        if is_violated.map_err(|error| format!("{constraint} of `{name}` fails: {error}"))? {
+            let why = format!("a row of `{name}` violates {constraint}: correct or delete it");
+            return Err(why.into());
+        }
     }
-    Err(format!("a row of `{name}` violates a `CHECK` constraint: correct or delete it").into())
+    Ok(())
 }
 
-/// Returns the tokens of all `CHECK (...)` clauses in the definition of a table.
-fn tokens_of_constraints(sql: &str) -> Vec<Token<'_>> {
-    let mut found = Vec::new();
+/// Returns the condition of each `CHECK (...)` in the definition of a table, with its parentheses.
+fn conditions_of_constraints(sql: &str) -> Vec<&str> {
+    let mut conditions = Vec::new();
     let mut rest = tokens(sql);
-    while rest.any(|token| token.is("CHECK")) {
-        // The clause ends with the parenthesis that matches its first one.
-        let mut depth = 0;
+    while rest.any(|token| token.is("CHECK"))
+        && let Some(opening) = rest.next()
+    {
+        // The condition ends with the parenthesis that matches its first one.
+        let mut depth = 1;
         for token in rest.by_ref() {
-            found.push(token);
             if token.is("(") {
                 depth += 1;
             } else if token.is(")") {
                 depth -= 1;
             }
             if depth == 0 {
+                conditions.push(&sql[opening.through(&token)]);
                 break;
             }
         }
     }
-    found
-}
-
-/// Returns whether an expression may use the current time or a random number. A date function can
-/// get `'now'` from a column, so each call of one counts.
-fn uses_time_or_chance(expression: &[Token<'_>]) -> bool {
-    // Without a parenthesis, a name such as `date` is a column.
-    let is_call = |pair: &[Token<'_>]| pair[0].names_any(volatile_functions()) && pair[1].is("(");
-    let is_keyword =
-        |token: &Token<'_>| token.is_any(&["CURRENT_DATE", "CURRENT_TIME", "CURRENT_TIMESTAMP"]);
-    expression.windows(2).any(is_call) || expression.iter().any(is_keyword)
+    conditions
 }
 
 /// Rejects a table whose rowid cannot be read, or that contains the largest possible rowid. After

@@ -65,7 +65,17 @@ fn a_file_that_no_cluster_could_have_written_is_refused_with_the_reason() {
         (
             "CREATE TABLE t (date CHECK (date > 0), at DEFAULT CURRENT_TIME);
              PRAGMA ignore_check_constraints = ON; INSERT INTO t (date) VALUES (1), (0)",
-            "a row of `t` violates a `CHECK` constraint",
+            "a row of `t` violates `CHECK (date > 0)`",
+        ),
+        (
+            "CREATE TABLE t (a CHECK (random() IS NULL), b, CHECK (t.b > 0 -- (\n));
+             PRAGMA ignore_check_constraints = ON; INSERT INTO t (b) VALUES (NULL), (0)",
+            "a row of `t` violates `CHECK (t.b > 0",
+        ),
+        (
+            "CREATE TABLE t (day CHECK (day IS date(day))); PRAGMA ignore_check_constraints = ON;
+             INSERT INTO t VALUES ('2027-01-15'), ('15.1.2027')",
+            "a row of `t` violates `CHECK (day IS date(day))`",
         ),
         ("CREATE VIRTUAL TABLE r USING rtree(id, a, b)", "`r` is a virtual table"),
         ("CREATE INDEX by_day ON items (date(size))", "ordinary column"),
@@ -96,7 +106,7 @@ fn a_constraint_on_the_time_need_not_hold_any_longer() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("shop.db");
         let tables = format!(
-            "CREATE TABLE valid (a CHECK (a > 0)); INSERT INTO valid VALUES (1);
+            "CREATE TABLE valid (a CHECK (a > 0)); INSERT INTO valid VALUES (1), (NULL);
              CREATE TABLE old (due CHECK (due != ''), CHECK ({condition}));
              PRAGMA ignore_check_constraints = ON; INSERT INTO old VALUES ('1969-01-01')"
         );
