@@ -8,6 +8,19 @@
 //! counts the bytes per thread. The application's own connections have no allowance, and so are not
 //! affected. The module also switches off SQLite's own memory statistics, on which its heap limit
 //! depends, and which take a global lock for each allocation.
+//!
+//! # The same verdict on every node
+//!
+//! The files of two nodes have the same contents, but not the same free pages. So a transaction may
+//! read a few more pages on one node, and allocate a few more *blocks* of memory for them. These
+//! blocks are small. Large blocks hold the transaction's values, and are the same on every node.
+//! They therefore have a lower limit of their own, which a transaction with too many large values
+//! reaches first.
+//!
+//! The limit on all blocks matters only to a transaction that has an eighth of its allowance in
+//! small blocks, which is twice the page cache. If it also ends within a few pages of that limit,
+//! the nodes can disagree, and their comparison stops the one that differs. SQLite does not say
+//! what a block is for, so no limit on small blocks can be exact.
 
 #![expect(unsafe_code, reason = "rusqlite does not wrap SQLite's allocator")]
 
@@ -26,12 +39,17 @@ pub(super) const TRANSACTION_BYTES: i64 = 512 << 20;
 /// that has passed its trial stays well below its own limit on every node.
 pub(super) const QUERY_BYTES: i64 = 384 << 20;
 
+/// The size of the largest block that SQLite allocates to manage pages. That block is the hash
+/// table of a full page cache, if the pages have the smallest possible size.
+const MAX_SMALL_BLOCK: c_int = 1 << 20;
+
 thread_local! {
-    /// How many more bytes SQLite may allocate on this thread, if there is a limit.
-    static BYTES_LEFT: Cell<Option<i64>> = const { Cell::new(None) };
-    /// The initial allowance. `BYTES_LEFT` never exceeds it, even if SQLite frees older
-    /// allocations.
-    static LIMIT: Cell<i64> = const { Cell::new(0) };
+    /// The limit of this thread's allowance, if it has one.
+    static LIMIT: Cell<Option<i64>> = const { Cell::new(None) };
+    /// The bytes that SQLite has allocated under the allowance, and has not freed.
+    static ALL_BYTES: Cell<i64> = const { Cell::new(0) };
+    /// The part of `ALL_BYTES` that is in large blocks.
+    static LARGE_BYTES: Cell<i64> = const { Cell::new(0) };
 }
 
 /// A guard that limits SQLite's allocations on this thread until it is dropped. The marker field
@@ -40,31 +58,38 @@ thread_local! {
 pub(super) struct Allowance(PhantomData<*const ()>);
 
 impl Allowance {
+    /// Allows `bytes` in total, and seven eighths of that in large blocks.
     pub(super) fn of(bytes: i64) -> Self {
-        BYTES_LEFT.set(Some(bytes));
-        LIMIT.set(bytes);
+        LIMIT.set(Some(bytes));
+        ALL_BYTES.set(0);
+        LARGE_BYTES.set(0);
         Self(PhantomData)
     }
 }
 
 impl Drop for Allowance {
     fn drop(&mut self) {
-        BYTES_LEFT.set(None);
+        LIMIT.set(None);
     }
 }
 
-/// Charges bytes to this thread's allowance, and returns false if too few are left. A negative
-/// number is a refund.
-fn charge(bytes: c_int) -> bool {
-    let Some(left_before) = BYTES_LEFT.get() else {
+/// Charges this thread's allowance for a block whose size changes, and returns false if too little
+/// is left. A block that is allocated has the old size 0, and one that is freed the new size 0.
+fn charge(old_size: c_int, new_size: c_int) -> bool {
+    let Some(limit) = LIMIT.get() else {
         // This thread has no limit.
         return true;
     };
 
-    let left_after = (left_before - i64::from(bytes)).min(LIMIT.get());
-    let is_allowed = left_after >= 0;
+    // A count stays at 0 if SQLite frees a block that is older than the allowance.
+    let if_large = |size| if size > MAX_SMALL_BLOCK { size } else { 0 };
+    let all = (ALL_BYTES.get() + i64::from(new_size - old_size)).max(0);
+    let large = (LARGE_BYTES.get() + i64::from(if_large(new_size) - if_large(old_size))).max(0);
+
+    let is_allowed = all <= limit && large <= limit - limit / 8;
     if is_allowed {
-        BYTES_LEFT.set(Some(left_after));
+        ALL_BYTES.set(all);
+        LARGE_BYTES.set(large);
     }
     is_allowed
 }
@@ -119,13 +144,13 @@ fn original() -> &'static Original {
 
 unsafe extern "C" fn allocate(bytes: c_int) -> *mut c_void {
     // SAFETY: the argument is SQLite's own.
-    if charge(bytes) { unsafe { (original().allocate)(bytes) } } else { ptr::null_mut() }
+    if charge(0, bytes) { unsafe { (original().allocate)(bytes) } } else { ptr::null_mut() }
 }
 
 unsafe extern "C" fn free(block: *mut c_void) {
     // SAFETY: SQLite passes a block that the original has allocated.
     unsafe {
-        charge(-(original().size)(block));
+        charge((original().size)(block), 0);
         (original().free)(block);
     }
 }
@@ -133,8 +158,8 @@ unsafe extern "C" fn free(block: *mut c_void) {
 unsafe extern "C" fn resize(block: *mut c_void, bytes: c_int) -> *mut c_void {
     // SAFETY: SQLite passes a block that the original has allocated.
     unsafe {
-        let growth = bytes - (original().size)(block);
-        if charge(growth) { (original().resize)(block, bytes) } else { ptr::null_mut() }
+        let old_size = (original().size)(block);
+        if charge(old_size, bytes) { (original().resize)(block, bytes) } else { ptr::null_mut() }
     }
 }
 

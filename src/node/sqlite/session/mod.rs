@@ -25,6 +25,7 @@
 //! | prepared statements, including those of FTS5 | never reused by a later log entry, or under a lower limit on values |
 //! | the order of the parsed schema, which breaks ties between query plans | reloaded after each schema change, as a restart would |
 //! | the instruction counters of statements, the page cache | a transaction that exceeds a limit is retried with empty caches, and only the retry counts |
+//! | the free pages, which a write reads into the page cache | small blocks of memory do not count towards the limit on large values; see [`memory`] |
 //! | the number of pages, by which `quick_check` reports progress | not charged to the budget |
 //! | `last_insert_rowid()`, `changes()` | reset before each transaction |
 //! | `total_changes()`, `data_version`, page numbers | cannot be read |

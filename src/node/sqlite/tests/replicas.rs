@@ -304,6 +304,36 @@ fn the_verdict_on_memory_does_not_depend_on_the_cache_of_pages() {
 }
 
 #[test]
+fn the_verdict_on_large_values_does_not_depend_on_the_free_pages() {
+    // The last statement fails, so that every attempt finds the same database.
+    let text = "INSERT INTO tags (tag) VALUES (zeroblob(100000));; \
+        SELECT length(CAST(zeroblob(2000000) AS TEXT) || 'x');; SELECT json('{')";
+    let lowest_sufficient_limit = |checkpoint_bytes: usize| {
+        // A large checkpoint leaves free pages behind.
+        let mut replica = Replica::new();
+        replica.execute("SELECT 1").unwrap();
+        replica.0.commit(&vec![1; checkpoint_bytes]).unwrap();
+        replica.0.commit(b"").unwrap();
+
+        let mut limits = 1 << 20..16 << 20;
+        while limits.end - limits.start > 1 {
+            let middle = i64::midpoint(limits.start, limits.end);
+            replica.0.limit_transactions(middle);
+            if replica.execute(text).unwrap_err().needs_memory() {
+                limits.start = middle;
+            } else {
+                limits.end = middle;
+            }
+        }
+        limits.end
+    };
+
+    let limits = [0, 50_000, 9_000_000].map(lowest_sufficient_limit);
+    assert!((4_000_000..8_000_000).contains(&limits[0]), "{limits:?}");
+    assert_eq!(limits, [limits[0]; 3]);
+}
+
+#[test]
 fn a_table_must_leave_a_name_for_its_rowid() {
     let mut replica = Replica::new();
     replica.execute("CREATE TABLE t (rowid, oid)").unwrap();
