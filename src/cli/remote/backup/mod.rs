@@ -73,9 +73,9 @@ pub(crate) struct Restore {
 /// What a restore into a cluster brings back, and what it may replace.
 #[derive(Args)]
 pub(super) struct RestoreRules {
-    /// Overwrite files whose contents or attributes differ, and bucket settings; with
-    /// --credentials, also restore revoked access keys. For a custom state machine, replace its
-    /// state even if it has applied commands
+    /// Overwrite files whose contents or attributes differ, and bucket settings, which brings back
+    /// public access that was removed; with --credentials, also restore revoked access keys. For a
+    /// custom state machine, replace its state even if it has applied commands
     #[arg(long)]
     pub(super) replace: bool,
     /// Also restore access keys, tokens and limits; requires the role `admin`
