@@ -400,6 +400,30 @@ fn the_setting_buckets_does_not_undo_a_command_that_removes_public_access() {
 }
 
 #[test]
+fn the_setting_buckets_recreates_a_deleted_public_bucket_but_does_not_publish_its_successor() {
+    let folder = tempfile::tempdir().unwrap();
+    let names = ["deleted", "replaced", "limited"];
+    let flags = "--buckets deleted:public,replaced:public,limited:public";
+    let start = || Server::start(&folder, &credentials(SECRET), flags);
+    let statuses = |server: &Server| names.map(|name| server.anonymous(&format!("/{name}/a")));
+    start().run(
+        &folder,
+        "jangada bucket delete deleted
+        jangada bucket delete replaced; jangada bucket create replaced
+        jangada bucket set limited --public open/; jangada bucket delete limited",
+    );
+
+    // A public bucket tells that the file is missing.
+    let server = start();
+    assert_eq!(statuses(&server), [404, 403, 403]);
+    server.terminal.wait_for("has `replaced:public`, but a command has removed");
+
+    server.run(&folder, "jangada bucket delete replaced");
+    drop(server);
+    assert_eq!(statuses(&start()), [404, 404, 403]);
+}
+
+#[test]
 fn a_bucket_outlasts_the_removal_of_its_folder() {
     let folder = tempfile::tempdir().unwrap();
     let user = key("dev@example.org", SECRET);

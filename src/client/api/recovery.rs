@@ -54,10 +54,13 @@ pub struct Revocations {
     /// The buckets that were made private, and were then deleted, or belonged to an earlier
     /// cluster.
     pub buckets: Vec<String>,
-    /// The buckets in which an earlier cluster has limited what `:public` in the setting `buckets`
-    /// grants.
+    /// The buckets in which a command has limited what `:public` in the setting `buckets` grants,
+    /// and that were then deleted, or belonged to an earlier cluster.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub limited_buckets: Vec<String>,
+    /// The buckets that were deleted while `:public` in the setting `buckets` applied to them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub deleted_buckets: Vec<String>,
 }
 
 impl Revocations {
@@ -71,7 +74,8 @@ impl Revocations {
         let keys = self.access_keys.iter().cloned().map(Revocation::AccessKey);
         let buckets = self.buckets.iter().cloned().map(Revocation::PublicAccess);
         let settings = self.limited_buckets.iter().cloned().map(Revocation::PublicSetting);
-        keys.chain(buckets).chain(settings)
+        let deleted = self.deleted_buckets.iter().cloned().map(Revocation::DeletedPublicBucket);
+        keys.chain(buckets).chain(settings).chain(deleted)
     }
 }
 
@@ -84,6 +88,7 @@ impl FromIterator<Revocation> for Revocations {
                 Revocation::AccessKey(id) => revocations.access_keys.push(id),
                 Revocation::PublicAccess(bucket) => revocations.buckets.push(bucket),
                 Revocation::PublicSetting(bucket) => revocations.limited_buckets.push(bucket),
+                Revocation::DeletedPublicBucket(bucket) => revocations.deleted_buckets.push(bucket),
                 _ => unreachable!("invariant: each kind of revocation has an arm"),
             }
         }

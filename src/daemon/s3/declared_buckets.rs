@@ -7,6 +7,8 @@
 //! - `:public` makes the bucket public, and records in the bucket's own settings that it was
 //!   *declared public*. But if a command has removed the bucket's public access, `:public` is
 //!   ignored, so that a restart does not expose the bucket again.
+//! - If a bucket that was declared public is deleted, `:public` creates it again as it was. But if
+//!   a client has created a bucket of that name in the meantime, `:public` is ignored.
 //! - Without a suffix, a bucket that was declared public earlier becomes private again. A bucket
 //!   that was made public in another way stays public.
 //! - `:private` makes the bucket private, no matter how it was made public.
@@ -14,9 +16,10 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
+use jangada_client::internal::api::Revocations;
 use jangada_engine::{Client, ClientError};
 use jangada_files::internal::prelude::*;
-use jangada_files::{BucketSettings, Refusal};
+use jangada_files::{BucketSettings, Command, Refusal};
 use jangada_host::internal::DeclaredBucket;
 use jangada_net::internal::lock;
 use tokio::time::sleep;
@@ -121,11 +124,15 @@ async fn create(client: &Client, declared: &DeclaredBucket) -> Result<(), Client
     // `None`.
     let DeclaredBucket { name, is_public } = declared;
 
+    let exists = unless_refused(client.bucket(name).await)?.is_some();
+    if !exists && *is_public == Some(true) {
+        recreate_if_deleted(client, name).await?;
+    }
+
     // Create the bucket's own record, the file `NAME/`. Without that record, a bucket disappears
     // with its last file.
     let has_record = unless_refused(client.details(&format!("{name}/")).await)?.is_some();
     if !has_record {
-        let exists = unless_refused(client.bucket(name).await)?.is_some();
         match client.create_bucket(name).await {
             // The store may refuse the record because it is full. If the bucket exists without the
             // record, that must not keep the server from serving the bucket.
@@ -152,6 +159,26 @@ async fn create(client: &Client, declared: &DeclaredBucket) -> Result<(), Client
     Ok(())
 }
 
+/// Creates a missing bucket again if it was deleted while it was declared public.
+///
+/// One command creates the bucket and makes it public. If that took two, an interruption between
+/// them would leave a private bucket, which the next attempt would take for a client's.
+async fn recreate_if_deleted(client: &Client, name: &str) -> Result<(), ClientError> {
+    let revocations = revocations(client).await?;
+    let was_deleted = revocations.deleted_buckets.iter().any(|it| it == name);
+    if was_deleted && !was_restricted(&revocations, name) {
+        let change = Box::new(BucketSettings::default().declare_public());
+        client.propose(Command::ConfigureBucket { name: name.to_owned(), change }).await?;
+        log::info!("the bucket `{name}` is public now");
+    }
+    Ok(())
+}
+
+/// Returns whether a command has made an earlier bucket of this name private, in whole or in part.
+fn was_restricted(revocations: &Revocations, name: &str) -> bool {
+    revocations.buckets.iter().chain(&revocations.limited_buckets).any(|it| it == name)
+}
+
 /// Makes a bucket public, unless a command has removed its public access.
 async fn make_public(
     client: &Client,
@@ -169,11 +196,11 @@ async fn make_public(
     // - The bucket was declared public earlier, but is no longer readable as a whole.
     // - The bucket's settings say that a command has made it private.
     // - The cluster's list of revocations names the bucket. That list covers what the bucket's
-    //   settings cannot show: access that was removed before the bucket was deleted, or in an
-    //   earlier cluster.
+    //   settings cannot show: access that was removed by or before the deletion of a bucket of
+    //   this name, or in an earlier cluster.
     let revocations = revocations(client).await?;
-    let is_revoked =
-        revocations.buckets.iter().chain(&revocations.limited_buckets).any(|it| it == name);
+    let was_deleted = revocations.deleted_buckets.iter().any(|it| it == name);
+    let is_revoked = was_deleted || was_restricted(&revocations, name);
     if was_declared_public || settings.was_made_private() || is_revoked {
         // No finding: the files are less exposed than the setting says.
         log::warn!(

@@ -40,9 +40,13 @@ pub enum Revocation {
     /// bucket was deleted or belonged to an earlier cluster.
     PublicAccess(String),
     /// The servers' configuration made the bucket with this name public (`NAME:public` in the
-    /// option `buckets`), and a command then limited that access in an earlier cluster. The
-    /// configuration must not open the whole bucket again.
+    /// option `buckets`), and a command then limited that access. The bucket was deleted since, or
+    /// belonged to an earlier cluster. The configuration must not open the whole bucket again.
     PublicSetting(String),
+    /// The servers' configuration made the bucket with this name public, and a command then deleted
+    /// the bucket. The configuration may create it again, but must not publish a bucket of the same
+    /// name that a client has created in the meantime.
+    DeletedPublicBucket(String),
 }
 
 impl Procedure {
@@ -59,7 +63,10 @@ impl Procedure {
 
 impl Revocation {
     pub(crate) fn check_fields(&self) -> Result<(), Refusal> {
-        let (Self::AccessKey(name) | Self::PublicAccess(name) | Self::PublicSetting(name)) = self;
+        let (Self::AccessKey(name)
+        | Self::PublicAccess(name)
+        | Self::PublicSetting(name)
+        | Self::DeletedPublicBucket(name)) = self;
         check_text("the name", name, MAX_TEXT)
     }
 
@@ -68,6 +75,7 @@ impl Revocation {
             Self::AccessKey(id) => format!("the access key {}", printable(id)),
             Self::PublicAccess(bucket) => format!("public access to {}", printable(bucket)),
             Self::PublicSetting(bucket) => format!("the setting {}:public", printable(bucket)),
+            Self::DeletedPublicBucket(bucket) => format!("the public bucket {}", printable(bucket)),
         }
     }
 }

@@ -57,9 +57,9 @@ impl Files {
             Revocation::PublicAccess(name) => {
                 self.buckets.get(name).is_some_and(BucketSettings::is_public)
             }
-            // The servers' configuration made the whole bucket public, and that was then limited.
-            // The empty prefix tests whether everybody may read the whole bucket.
-            Revocation::PublicSetting(name) => {
+            // The servers' configuration made the whole bucket public, and that was then limited
+            // or deleted. The empty prefix tests whether everybody may read the whole bucket.
+            Revocation::PublicSetting(name) | Revocation::DeletedPublicBucket(name) => {
                 self.buckets.get(name).is_some_and(|settings| settings.lets_everybody_read(""))
             }
         };
@@ -161,17 +161,31 @@ mod tests {
     }
 
     #[test]
-    fn a_deleted_bucket_is_remembered_only_if_it_was_made_private() {
+    fn a_deleted_bucket_is_remembered_if_it_was_made_private_or_declared_public() {
         let mut harness = at_level(FeatureLevel::RECOVERY);
         let private = public().with_private_mark(BucketChange::from(BucketSettings::default()));
-        harness.configure("public", public().into()).unwrap();
-        harness.configure("private", private).unwrap();
-        for name in ["public", "private"] {
+        let declared = BucketSettings::default().declare_public();
+        let limited = BucketChange { public_read: Some(vec!["a/".into()]), ..declared.clone() };
+        let changes = [
+            ("public", public().into()),
+            ("private", private),
+            ("limited", limited),
+            ("declared", declared.clone()),
+        ];
+        for (name, change) in changes {
+            harness.configure(name, change).unwrap();
             harness.run_timed(Command::DeleteBucket { name: name.to_owned() }, b"").unwrap();
         }
-        assert_eq!(revocations(&mut harness), [Revocation::PublicAccess("private".into())]);
+        let expected = [
+            Revocation::PublicAccess("private".into()),
+            Revocation::PublicSetting("limited".into()),
+            Revocation::DeletedPublicBucket("declared".into()),
+        ];
+        assert_eq!(revocations(&mut harness), expected);
 
-        harness.configure("private", public().into()).unwrap();
+        for name in ["private", "limited", "declared"] {
+            harness.configure(name, declared.clone()).unwrap();
+        }
         assert_eq!(revocations(&mut harness), []);
     }
 

@@ -55,14 +55,15 @@ impl Files {
 
         // The store records revoked public access, so that neither a restore nor the servers'
         // configuration grants it again. A command that grants it again cancels that record. Any
-        // public access cancels `PublicAccess`. `PublicSetting` says that access to the whole
-        // bucket was limited, so it stays until the whole bucket (the empty prefix) is readable
+        // public access cancels `PublicAccess`. The other records say that access to the whole
+        // bucket was removed, so they stay until the whole bucket (the empty prefix) is readable
         // again.
         if settings.is_public() {
             self.revocations.remove(&Revocation::PublicAccess(name.to_owned()));
         }
         if settings.lets_everybody_read("") {
             self.revocations.remove(&Revocation::PublicSetting(name.to_owned()));
+            self.revocations.remove(&Revocation::DeletedPublicBucket(name.to_owned()));
         }
         self.buckets.set(name, settings);
         Ok(Answer::Done)

@@ -105,11 +105,8 @@ impl Files {
             self.remove(entry.index, record)?;
         }
 
-        // The settings may record that a command has made the bucket private. Keep that fact as a
-        // revocation, so that neither a restore nor the configuration makes the bucket public
-        // again.
-        if self.buckets.get(name).is_some_and(BucketSettings::was_made_private) {
-            self.remember(entry, Revocation::PublicAccess(name.to_owned()));
+        if let Some(revocation) = self.revocation_by_deletion(name) {
+            self.remember(entry, revocation);
         }
 
         // Drop the open uploads and the settings. Otherwise they would reappear in the next bucket
@@ -117,6 +114,22 @@ impl Files {
         self.multiparts.remove_below(&format!("{name}/"));
         self.buckets.set(name, BucketSettings::default());
         Ok(Answer::Done)
+    }
+
+    /// Returns the record that must outlast the settings of a bucket when it is deleted. Without
+    /// it, a restore or the servers' configuration could grant access that a command has removed.
+    fn revocation_by_deletion(&self, name: &str) -> Option<Revocation> {
+        let settings = self.buckets.get(name)?;
+        let name = name.to_owned();
+        if settings.was_made_private() {
+            Some(Revocation::PublicAccess(name))
+        } else if !settings.was_declared_public() {
+            None
+        } else if settings.lets_everybody_read("") {
+            Some(Revocation::DeletedPublicBucket(name))
+        } else {
+            Some(Revocation::PublicSetting(name))
+        }
     }
 
     /// Returns the file that a deletion would remove now, or why there is none.
