@@ -22,6 +22,7 @@ pub(super) const USES: &[&str] = &[
     "priority X 5",
     "transfer 2",
     "crash X; disk-destroy X; rejoin X",
+    "crash X; disk-swap X; recover X",
     "crash all; salvage X",
     "disk X,Y stall; disk-mend X",
     "disk-full X,Y; disk-free X",
