@@ -31,7 +31,7 @@ pub use crate::protocol::traffic::{SessionSerial, Traffic};
 pub use crate::snapshot::snapshot;
 pub use crate::snapshot::{
     Corruption, DescribedPieces, Losses, begins_snapshot, block_without_contents, files_of_block,
-    files_with_tail, pieces_of_large_contents, tails_of_block,
+    files_with_tail, pieces_of_large_contents, stand_in_for_block, tails_of_block,
 };
 pub use crate::store::FileStoreExt;
 pub use crate::store::archived::ArchivedFile;

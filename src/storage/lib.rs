@@ -175,6 +175,12 @@ pub trait Storage: ChunkReader {
         None
     }
 
+    /// Returns the bytes that are stored for a chunk, even if they do not match its hash.
+    #[doc(hidden)]
+    fn unverified_chunk(&self, _id: &ChunkId) -> Option<Bytes> {
+        None
+    }
+
     /// Makes a chunk that cannot be [read](ChunkReader::chunk) count as stored, so that snapshots
     /// can refer to it. Any remains of the chunk stay on the disk, because the read error may be
     /// temporary. Returns `None` if the storage cannot do that.
@@ -455,6 +461,10 @@ impl<S: Storage + 'static> Storage for Rc<RefCell<S>> {
 
     fn reconstruct_chunk(&self, id: &ChunkId) -> Option<Bytes> {
         self.borrow().reconstruct_chunk(id)
+    }
+
+    fn unverified_chunk(&self, id: &ChunkId) -> Option<Bytes> {
+        self.borrow().unverified_chunk(id)
     }
 
     fn keep_lost_chunk(&mut self, id: ChunkId) -> Option<ChunkWrite> {

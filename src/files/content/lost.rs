@@ -300,6 +300,16 @@ impl Content {
 }
 
 impl LostTail {
+    /// Describes the tail at `place` in `block`. The digests are those of the whole content.
+    pub(crate) fn new(
+        block: ContentHash,
+        place: Range<usize>,
+        checksum: u64,
+        hash: ContentHash,
+    ) -> Self {
+        Self { block, start: place.start as u32, length: place.len() as u32, checksum, hash }
+    }
+
     pub(crate) fn block(&self) -> ContentHash {
         self.block
     }

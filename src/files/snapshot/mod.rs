@@ -59,7 +59,7 @@
 //! | 2 | 4 | locks, and the feature level |
 //! | 3 | 5 | attributes, multipart uploads, access keys and limits |
 //! | 4 and 5 | 6 | settings of buckets, and tokens |
-//! | 6 | 7 | procedures and revocations |
+//! | 6 | 7 | procedures, revocations, and the seals of blocks (`seal.rs`) |
 
 mod corruption;
 mod frozen;
@@ -70,6 +70,7 @@ mod parts;
 mod pieces;
 mod record;
 pub(crate) mod restore;
+mod seal;
 mod tree;
 
 #[cfg(test)]
@@ -95,6 +96,7 @@ pub use pieces::{
 };
 pub use record::begins_snapshot;
 pub use restore::{Restore, RestoreError};
+pub use seal::stand_in_for_block;
 
 impl FileStore {
     /// Returns a read-only copy of the store, from which a snapshot can be written while this store

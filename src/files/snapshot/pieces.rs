@@ -12,7 +12,7 @@
 
 use std::collections::BTreeMap;
 
-use super::record::{ContentSummary, MAGIC, PieceSummary, Record, records};
+use super::record::{ContentSummary, MAGIC, PieceSummary, Record, encode, records};
 use crate::content::checksum_of_parts;
 use crate::content::pieces::RUN_PIECES;
 use crate::protocol::name::FileName;
@@ -78,6 +78,7 @@ pub fn files_of_block(block: &[u8]) -> Option<(Vec<FileName>, u64)> {
             | Record::Attributes { .. }
             | Record::Stamp { .. }
             | Record::LostTail(_)
+            | Record::Seal { .. }
                 if !names.is_empty() => {}
             _ => return None,
         }
@@ -99,9 +100,10 @@ pub fn block_without_contents(chunk: &[u8]) -> Option<Vec<u8>> {
                 *tail = &tail[..tail.len().min(1)];
             }
             Record::Header { magic, .. } if *magic != MAGIC => return None,
+            Record::Seal { .. } => continue,
             _ => {}
         }
-        block = postcard::to_extend(&record, block).ok()?;
+        encode(&record, &mut block);
     }
     Some(block)
 }

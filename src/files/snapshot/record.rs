@@ -254,6 +254,14 @@ pub(super) enum Record<'a> {
         /// The index of the log entry that recorded the revocation.
         index: u64,
     },
+    /// The last record of a block of files that has tails; see `seal.rs`.
+    Seal {
+        /// The checksum and the hash of each content that has a tail in the block.
+        #[serde(serialize_with = "raw")]
+        digests: &'a [u8],
+        /// The checksum of the digests, and of the preceding records without their tails.
+        checksum: u64,
+    },
 }
 
 /// Returns the records of the tokens, the procedures and the revocations, in their order.
@@ -308,7 +316,7 @@ impl Record<'_> {
             | Self::SettingsCount(_)
             | Self::Stamp { .. }
             | Self::Token { .. } => 6,
-            Self::Procedure { .. } | Self::Revocation { .. } => 7,
+            Self::Procedure { .. } | Self::Revocation { .. } | Self::Seal { .. } => 7,
             _ => 0,
         }
     }
@@ -419,6 +427,12 @@ impl<'a> ContentSummary<'a> {
         let (pieces, bytes, checksum) = content.frozen();
         Self { pieces, bytes, checksum, tail }
     }
+}
+
+/// Appends a record to a block.
+pub(super) fn encode(record: &Record<'_>, block: &mut Vec<u8>) {
+    *block = postcard::to_extend(record, std::mem::take(block))
+        .expect("invariant: a vector grows, and records serialize");
 }
 
 /// Returns the records of a block, and the offset at which each of them ends.

@@ -242,9 +242,14 @@ impl Position {
             (Record::LostTail(_), _) => return Err(NO_FILE),
             // The records above may occur in any version of the format, but not all those below.
             _ if version < record.since() => return Err("it has a record of a later format"),
-            (Record::Attributes { .. } | Record::Stamp { .. }, Self::File(..))
+            (
+                Record::Attributes { .. } | Record::Stamp { .. } | Record::Seal { .. },
+                Self::File(..),
+            )
             | (Record::Pieces { .. } | Record::UploadHash { .. }, _) => return Ok(()),
-            (Record::Attributes { .. } | Record::Stamp { .. }, _) => return Err(NO_FILE),
+            (Record::Attributes { .. } | Record::Stamp { .. } | Record::Seal { .. }, _) => {
+                return Err(NO_FILE);
+            }
             (Record::Multipart { id, .. }, _) => Self::Multipart(*id, None),
             (Record::Part { upload, info, .. }, Self::Multipart(id, _)) if *upload == id => {
                 Self::Multipart(id, Some(info.label.number))
@@ -522,7 +527,8 @@ impl Restore {
                 Record::Pieces { .. }
                 | Record::Attributes { .. }
                 | Record::Stamp { .. }
-                | Record::LostTail(_) => {}
+                | Record::LostTail(_)
+                | Record::Seal { .. } => {}
                 Record::Header { magic: MAGIC, version } => {
                     if !(1..=VERSION).contains(&version) {
                         return Err(RestoreError::Version { found: version });
@@ -617,7 +623,7 @@ impl Restore {
         }
 
         match record {
-            Record::Header { .. } => {}
+            Record::Header { .. } | Record::Seal { .. } => {}
             Record::File { uuid, name, mut revision, index, content } => {
                 if is_on(Bug::RestoreForgetsRevisions) {
                     revision = 1;

@@ -658,6 +658,10 @@ impl<D: Disk> Storage for SegmentLog<D> {
         self.packs.reconstruct(&self.disk, id)
     }
 
+    fn unverified_chunk(&self, id: &ChunkId) -> Option<Bytes> {
+        self.packs.read_unverified(&self.disk, id)
+    }
+
     fn keep_lost_chunk(&mut self, id: ChunkId) -> Option<ChunkWrite> {
         if let Some(segment) = self.packs.segment_of(&id) {
             self.segments.note_corruption(segment);

@@ -10,7 +10,7 @@
 //!
 //! - The enum [`Block`] names the data that is corrupted, which can be of any kind.
 //! - A *block of the snapshot* is the chunk that holds the records of several files, including
-//!   their names and small contents. A server needs all of these blocks in order to start.
+//!   their names and small contents. A server needs all of the names in order to start.
 
 use crate::random::Rng;
 
@@ -151,21 +151,21 @@ impl Case {
     }
 
     /// Returns whether the servers could not start again, so that only a salvage would help. That
-    /// happens if a block of the snapshot is lost while they are stopped: a starting server then
-    /// cannot tell which files exist. `records.rs` covers those cases.
+    /// happens if a name is lost while they are stopped: a starting server then cannot tell which
+    /// files exist. `records.rs` covers those cases.
     fn needs_salvage(&self) -> bool {
         self.moment == Moment::Stopped && self.must_be_noticed()
     }
 
     /// Returns whether the servers must notice the corruption while they are running. That is so if
-    /// a block of the snapshot is lost: a server cannot start from that snapshot, and so has to
-    /// take a new snapshot before it restarts.
+    /// a name is lost: a server cannot start from that snapshot, and so has to take a new snapshot
+    /// before it restarts.
     pub(super) fn must_be_noticed(&self) -> bool {
-        self.loses_block() || self.of_second_file().is_some_and(|second| second.loses_block())
+        self.block == Block::Metadata && self.loses_block()
     }
 
     /// Returns whether the corruption is in a block of the snapshot that cannot be recovered.
-    fn loses_block(&self) -> bool {
+    pub(super) fn loses_block(&self) -> bool {
         // `is_beyond_repair` assumes that an archive has every corrupted byte. An outdated archive
         // lacks the current blocks of the snapshot, so such a block is lost unless the checksum
         // corrects it.

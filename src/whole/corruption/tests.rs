@@ -98,7 +98,7 @@ fn a_stop_replaces_a_block_that_was_just_found_corrupted() {
 fn a_native_append_waits_for_a_repair_from_an_older_block() {
     let all = Case::all(&mut Rng::new(1)).into_iter();
     let cases = all.map(|case| Case { cure: Cure::Upload, second: None, ..case });
-    let cases = Vec::from_iter(cases.filter(|it| it.appends_at_once() && it.must_be_noticed()));
+    let cases = Vec::from_iter(cases.filter(|it| it.appends_at_once() && it.loses_block()));
     assert!(!cases.is_empty());
 
     for (seed, case) in (0..).zip(cases) {

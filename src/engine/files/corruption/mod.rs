@@ -5,7 +5,8 @@
 //! A snapshot consists of chunks, and what is lost with a chunk depends on its kind:
 //!
 //! - A chunk of *content* holds bytes of a file or an upload, which is corrupted without it.
-//! - A chunk of *records* describes files and uploads, which are missing without it.
+//! - A chunk of *records* describes files and uploads, which are missing without it. If only the
+//!   contents of small files in it are corrupted, only those files are affected.
 //! - A *list* refers to other chunks, which cannot be found without it.
 //!
 //! The store is rebuilt in memory: the snapshot is restored without the lost chunks, and the log is
@@ -16,7 +17,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use jangada_files::internal::prelude::*;
-use jangada_files::internal::{Corruption, request_of};
+use jangada_files::internal::{Corruption, request_of, stand_in_for_block};
 use jangada_files::{
     Answer, ChangeKind, ContentHash, FileStore, Refusal, RestoreError, close_session,
 };
@@ -216,6 +217,13 @@ fn lost_chunk_behind(refusal: &Refusal, lost_upload_chunk: Option<ChunkId>) -> O
     }
 }
 
+/// Returns what a restore can use in place of a corrupted chunk of records, if the corruption has
+/// hit only the contents of the small files in it.
+pub(crate) fn stand_in_for(storage: &dyn Storage, id: ChunkId) -> Option<Bytes> {
+    let corrupted = storage.unverified_chunk(&id)?;
+    stand_in_for_block(ContentHash(id.0), &corrupted).map(Bytes::from)
+}
+
 /// Restores a snapshot, leaving out the files and uploads whose records were in the `lost` chunks.
 /// Returns the store, a report of what is missing, and the last lost chunk that was skipped.
 fn restore(
@@ -248,11 +256,15 @@ fn restore(
         }
         match storage.chunk(&id) {
             Some(bytes) => restore.feed(hash, &bytes).map_err(invalid)?,
-            None if lost.contains(&id) => {
-                restore.skip_lost();
-                skipped = Some(id);
+            None if !lost.contains(&id) => return Err(storage.chunk_error(id)),
+            None => {
+                if let Some(stand_in) = stand_in_for(storage, id) {
+                    restore.feed(hash, &stand_in).map_err(invalid)?;
+                } else {
+                    restore.skip_lost();
+                    skipped = Some(id);
+                }
             }
-            None => return Err(storage.chunk_error(id)),
         }
     }
 

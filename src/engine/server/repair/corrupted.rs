@@ -6,7 +6,9 @@
 //! repairs the chunk, too.
 //!
 //! A chunk holds either the content of a file, or a *block* with the records of several files. A
-//! snapshot can be restored without a file's content, but not without one of its blocks.
+//! snapshot can be restored without a file's content, but not without the records of a block. The
+//! contents of small files are inside the blocks. If only they are corrupted, the restore uses a
+//! *stand-in* for the block.
 //!
 //! If applying an entry needs a lost chunk, the state machine is *suspended* at that entry during
 //! the search. A snapshot *replacement* is the attempt to fetch a peer's whole snapshot in place of
@@ -19,10 +21,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use jangada_net::Audit;
 use jangada_raft::{ChunkId, Time};
 
 use super::{LostChunk, RETRY_AFTER};
+use crate::files::corruption::stand_in_for;
 use crate::messages::SnapshotRequest;
 use crate::server::Server;
 
@@ -117,6 +121,12 @@ impl Server {
         self.repairs.corrupted.as_ref().is_some_and(|corrupted| corrupted.ids.contains(chunk))
     }
 
+    /// Returns what a restore can use in place of a block of which no copy was found, if the
+    /// corruption has hit only file contents.
+    pub(in crate::server) fn stand_in_for(&self, chunk: ChunkId) -> Option<Bytes> {
+        if self.is_corrupted(&chunk) { stand_in_for(&*self.storage, chunk) } else { None }
+    }
+
     /// Returns whether the state machine can keep running after it has lost a chunk. Only the file
     /// store can.
     pub(in crate::server) fn tolerates_loss(&self) -> bool {
@@ -162,8 +172,8 @@ impl Server {
             return self.go_without(chunk);
         }
 
-        // A restore has failed although the chunk was known to be corrupted. So the chunk is not a
-        // file's content, and the state cannot do without it.
+        // A restore has failed although the chunk was known to be corrupted. So more than the
+        // contents of files is lost, and the state cannot do without it.
         if self.can_repair(&chunk) {
             self.repair_from_snapshot(chunk);
         } else {

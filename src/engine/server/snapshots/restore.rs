@@ -90,7 +90,7 @@ impl Server {
         }
 
         let Some(id) = id else { return self.machine.do_send(SnapshotRequest::Feed(None)) };
-        match self.storage.chunk(&id) {
+        match self.storage.chunk(&id).or_else(|| self.stand_in_for(id)) {
             Some(bytes) => {
                 self.snapshots.state_bytes += bytes.len() as u64;
                 self.machine.do_send(SnapshotRequest::Feed(Some((id, bytes))));

@@ -334,7 +334,7 @@ impl FrozenStore {
         }
 
         // Remember a block of files, so that it can be reused once this snapshot is durable.
-        let BlockBuilder { bytes, files } = block;
+        let BlockBuilder { bytes, files, .. } = block;
         let id = blake3::hash(&bytes).into();
         if let Some(&(last_change, last_uuid)) = files.last() {
             let sent =

@@ -2,8 +2,8 @@
 //! has a method that moves as many of its items into a block as belong there.
 
 use std::borrow::Cow;
+use std::iter;
 use std::rc::Rc;
-use std::{iter, mem};
 
 use uuid::Uuid;
 
@@ -13,8 +13,10 @@ use crate::content::Content;
 use crate::content::pieces::RUN_PIECES;
 use crate::snapshot::parts::Item;
 use crate::snapshot::record::{
-    ContentSummary, MAX_CHUNK, PieceSummary, Record, TREE_VERSION, ends_block, is_block_boundary,
+    ContentSummary, MAX_CHUNK, PieceSummary, Record, TREE_VERSION, encode, ends_block,
+    is_block_boundary,
 };
+use crate::snapshot::seal::{SEAL_VERSION, Seal};
 use crate::tables::file::File;
 use crate::tables::layout::Key;
 use crate::tables::multiparts::OpenMultipart;
@@ -26,6 +28,8 @@ pub(super) struct BlockBuilder {
     pub(super) bytes: Vec<u8>,
     /// The files that it describes.
     pub(super) files: Vec<Key>,
+    /// How many bytes must stay free at its end, for its seal.
+    reserved: usize,
 }
 
 impl BlockBuilder {
@@ -34,10 +38,9 @@ impl BlockBuilder {
     pub(super) fn push<'a>(&mut self, records: impl IntoIterator<Item = &'a Record<'a>>) -> bool {
         let before = self.bytes.len();
         for record in records {
-            self.bytes = postcard::to_extend(record, mem::take(&mut self.bytes))
-                .expect("invariant: a vector grows, and records serialize");
+            encode(record, &mut self.bytes);
         }
-        let fits = before == 0 || self.bytes.len() <= MAX_CHUNK;
+        let fits = before == 0 || self.bytes.len() + self.reserved <= MAX_CHUNK;
         if !fits {
             self.bytes.truncate(before);
         }
@@ -89,6 +92,7 @@ impl FrozenStore {
 
     /// Fills a block with the records of the next files.
     pub(super) fn write_files(&mut self, block: &mut BlockBuilder) {
+        let mut seal = (self.version >= SEAL_VERSION).then(Seal::default);
         let mut is_at_boundary = false;
         while !is_at_boundary && let Some((uuid, file)) = self.files.peek(0) {
             // If the tail cannot be read, the snapshot describes it as lost.
@@ -124,10 +128,16 @@ impl FrozenStore {
                     author: stamp.encoded_author(),
                 }),
             ];
+            block.reserved = seal.as_ref().map_or(0, Seal::room);
             if !block.push(records.iter().flatten()) {
                 break;
             }
             drop(records);
+            if let Some(seal) = &mut seal
+                && !tail.is_empty()
+            {
+                seal.add(file.content());
+            }
 
             self.files.skip(1);
             block.files.push((index, uuid));
@@ -143,6 +153,9 @@ impl FrozenStore {
             }
         }
 
+        if let Some(seal) = seal {
+            seal.append_to(&mut block.bytes);
+        }
         self.add_to_group(&block.files, is_at_boundary);
     }
 

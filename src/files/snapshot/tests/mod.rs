@@ -3,6 +3,7 @@
 mod copies;
 mod golden;
 mod lists;
+mod seals;
 
 use std::cell::Cell;
 use std::collections::BTreeSet;

@@ -239,6 +239,11 @@ impl Packs {
         (bytes.len() == part.len()).then_some(bytes)
     }
 
+    /// Reads a chunk from the disk, without verifying it.
+    pub(super) fn read_unverified(&self, disk: &impl DiskFiles, id: &ChunkId) -> Option<Bytes> {
+        self.read_range(disk, id, 0..self.chunks.place(id)?.length)
+    }
+
     /// Reads a chunk, if it is stored and matches its hash.
     pub(super) fn read(&self, disk: &impl DiskFiles, id: &ChunkId) -> Option<Bytes> {
         if let Some(bytes) = self.in_memory(id) {
