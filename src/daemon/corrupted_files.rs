@@ -5,7 +5,7 @@
 //!
 //! So `CorruptionMonitor` periodically *searches* the store for the files that are already known to
 //! be corrupted, and saves that list in the data directory. After a restart, it reads the listed
-//! files again.
+//! files again. A report waits until the list is saved, so a crash takes no finding back.
 //!
 //! The monitor also *rescues* data. The other servers may have lost the last bytes of a file that
 //! is intact on this server. If this server installs their snapshot, it gets the corrupted file
@@ -25,8 +25,8 @@ use jangada_host::internal::{Admin, Environment};
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use serde::{Deserialize, Serialize};
-use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep};
+use tokio::sync::{Notify, oneshot, watch};
+use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
 /// The name of the saved list in the data directory.
@@ -48,6 +48,8 @@ const PAUSE_FACTOR: u32 = 50;
 const MAX_INTERVAL: Duration = Duration::from_secs(60);
 /// How long `report` waits for the saved files to be read again after a restart.
 const START_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long `report` waits for a changed list to be saved. The disk may be full or stalled.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The background task that tracks this server's corrupted files.
@@ -57,6 +59,10 @@ pub(crate) struct CorruptionMonitor {
     path: PathBuf,
     /// Whether the files of the saved list have been read again since the start.
     is_up_to_date: AtomicBool,
+    /// The saved list.
+    saved: watch::Sender<Vec<Place>>,
+    /// Ends the pause between two searches.
+    search_now: Notify,
     /// The metric `corrupted_files`.
     count: Gauge,
 }
@@ -75,12 +81,20 @@ struct Place {
     offset: u64,
 }
 
+impl Place {
+    fn of(file: &CorruptedFile) -> Self {
+        Self { uuid: file.uuid, offset: file.offset }
+    }
+}
+
 impl CorruptionMonitor {
     pub(crate) fn new(environment: &Environment, data: &Path) -> Self {
         Self {
             environment: environment.clone(),
             path: data.join(FILE),
             is_up_to_date: AtomicBool::new(false),
+            saved: watch::Sender::default(),
+            search_now: Notify::new(),
             count: Gauge::default(),
         }
     }
@@ -101,6 +115,7 @@ impl CorruptionMonitor {
         // Page through the corrupted files. `next_page` is the name at which the next page begins.
         // `peek` queries this server's state machine directly, without starting any repair.
         let mut report = CorruptedFiles::default();
+        let mut places = Vec::new();
         let mut next_page = Some(String::new());
         while let Some(from) = next_page.take()
             && report.count < MAX_FILES as u64
@@ -110,31 +125,50 @@ impl CorruptionMonitor {
             report.count += files.len() as u64;
             report.names.extend(files.iter().map(|file| file.name.to_string()));
             report.names.truncate(MAX_NAMED);
+            places.extend(files.iter().map(Place::of));
             next_page = next;
         }
 
         // Until the saved list has been checked, this count may be too low for the metric.
         if self.is_up_to_date.load(Ordering::Relaxed) {
+            self.wait_until_saved(&places).await;
             self.count.set(report.count as i64);
         }
         report
+    }
+
+    /// Has `run` save the list at once, if it differs from `places`.
+    async fn wait_until_saved(&self, places: &[Place]) {
+        let mut saved = self.saved.subscribe();
+        if *saved.borrow() != places {
+            self.search_now.notify_one();
+            _ = timeout(SAVE_TIMEOUT, saved.wait_for(|saved| saved == places)).await;
+        }
     }
 
     /// Keeps the metric and the saved list up to date. Runs until it is dropped.
     pub(crate) async fn run(&self, admin: &dyn Admin, server: ReplicaHandle) {
         // The server forgets corruption when it restarts, so read the saved places again.
         let client = local_client(&server);
-        let mut saved = self.load();
+        let saved = self.load();
         self.count.set(saved.len() as i64);
         for place in &saved {
             read_again(&server, *place).await;
         }
+        self.saved.send_replace(saved);
         self.is_up_to_date.store(true, Ordering::Relaxed);
 
         loop {
             let began = Instant::now();
             if let Ok(files) = client.corrupted_files("", None, MAX_FILES).await {
+                // Save the list if it has changed, before the metric shows the change.
+                let places: Vec<_> = files.iter().map(Place::of).collect();
+                let has_changed = places != *self.saved.borrow();
+                if has_changed && self.save(&places).await {
+                    self.saved.send_replace(places);
+                }
                 self.count.set(files.len() as i64);
+
                 for file in &files {
                     if let Some(detail) = self.rescue_last_bytes(file).await
                         && let Some(incidents) = admin.open_incidents()
@@ -143,18 +177,11 @@ impl CorruptionMonitor {
                         incidents.record(Incident { kind: IncidentKind::Rescued, server, detail });
                     }
                 }
-
-                // Save the list if it has changed.
-                let place_of =
-                    |file: &CorruptedFile| Place { uuid: file.uuid, offset: file.offset };
-                let places: Vec<_> = files.iter().map(place_of).collect();
-                if places != saved && self.save(&places).await {
-                    saved = places;
-                }
             }
 
             // A search visits all files, so a longer search is followed by a longer pause.
-            sleep((began.elapsed() * PAUSE_FACTOR).clamp(INTERVAL, MAX_INTERVAL)).await;
+            let pause = (began.elapsed() * PAUSE_FACTOR).clamp(INTERVAL, MAX_INTERVAL);
+            _ = timeout(pause, self.search_now.notified()).await;
         }
     }
 

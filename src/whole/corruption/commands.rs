@@ -156,7 +156,10 @@ impl<'a> Trial<'a> {
         self.cluster.note(format_args!("{command:?} meets the corruption"));
         let client = self.cluster.client(rng);
         match command {
-            Command::Read => self.read_all(rng).await,
+            Command::Read => {
+                self.read_all(rng).await?;
+                self.check_report_survives_crash(rng).await
+            }
             Command::ReadRanges => self.read_ranges(&client, rng).await,
             Command::Copy => self.copy(&client, "kept/copy").await,
             Command::Append => self.append(&client, rng).await,
@@ -238,6 +241,36 @@ impl<'a> Trial<'a> {
             Ok(())
         })
         .await
+    }
+
+    /// Kills the only server right after `jangada doctor` has listed the corrupted files. The next
+    /// report must list them too, although nobody has read them since.
+    async fn check_report_survives_crash(&self, rng: &mut Rng) -> Check {
+        // A start could switch a late archive on, or fail for a lost name.
+        let may_restart = self.case.archive == Archive::Off && !self.case.must_be_noticed();
+        if self.case.servers > 1 || !may_restart {
+            return Ok(());
+        }
+        let client = self.cluster.client(rng);
+        let reported = async || {
+            let findings = succeeds(client.diagnose().await)?.into_iter();
+            let corrupted = findings.filter(|it| it.code == "corrupted_files");
+            Ok(Vec::from_iter(corrupted.map(|it| it.problem)))
+        };
+
+        let before = reported().await?;
+        drop(self.cluster.machines()[0].stop(Signal::Kill).await);
+        heal(self.cluster, rng).await?;
+        let after = reported().await?;
+
+        for name in &self.model.at_risk {
+            let lists = |problems: &[String]| problems.concat().contains(&format!("`{name}`"));
+            let is_forgotten = lists(&before) && !lists(&after);
+            // Replaying an upload of the same bytes may have repaired the file.
+            let is_right = !is_forgotten || self.model.is_intact(&client, name).await?;
+            ensure!(is_right, REPORTED, "doctor has forgotten `{name}` in a crash");
+        }
+        Ok(())
     }
 
     async fn read_ranges(&self, client: &Client, rng: &mut Rng) -> Check {
@@ -400,7 +433,7 @@ impl<'a> Trial<'a> {
 
     /// Restarts all servers at once.
     async fn restart(&mut self, rng: &mut Rng) -> Check {
-        // A server cannot start from a snapshot with a lost block, so it must first notice the
+        // A server cannot start from a snapshot with a lost name, so it must first notice the
         // corruption and take a new snapshot. Reads may be answered from memory, so wait for the
         // scrub, which periodically verifies the data on disk.
         if self.case.must_be_noticed() {
