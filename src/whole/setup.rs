@@ -129,6 +129,13 @@ impl Setup {
         self.tuning.push(format!("scrub = \"{FREQUENT_SCRUB:?}\""));
     }
 
+    /// Lists these buckets as public in the setting `buckets`.
+    #[cfg(test)]
+    pub(crate) fn declare_public<'a>(&mut self, buckets: impl Iterator<Item = &'a str>) {
+        let buckets = Vec::from_iter(buckets.map(|name| format!("{name}:public")));
+        self.tuning.push(format!("buckets = {buckets:?}"));
+    }
+
     pub(crate) fn scrubs_often(&self) -> bool {
         self.tuning.contains(&format!("scrub = \"{FREQUENT_SCRUB:?}\""))
     }

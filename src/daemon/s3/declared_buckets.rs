@@ -188,11 +188,12 @@ async fn make_public(
     let was_declared_public = settings.was_declared_public();
     // Nothing is left to do if the whole bucket is public already. The empty key is readable only
     // if every key is.
-    if was_declared_public && settings.lets_everybody_read("") {
+    let is_public = settings.lets_everybody_read("");
+    if was_declared_public && is_public {
         return Ok(());
     }
 
-    // Public access was removed by a command in any of these cases:
+    // Unless the whole bucket is public, a command has removed that access in any of these cases:
     // - The bucket was declared public earlier, but is no longer readable as a whole.
     // - The bucket's settings say that a command has made it private.
     // - The cluster's list of revocations names the bucket. That list covers what the bucket's
@@ -200,8 +201,15 @@ async fn make_public(
     //   this name, or in an earlier cluster.
     let revocations = revocations(client).await?;
     let was_deleted = revocations.deleted_buckets.iter().any(|it| it == name);
-    let is_revoked = was_deleted || was_restricted(&revocations, name);
-    if was_declared_public || settings.was_made_private() || is_revoked {
+    let is_revoked = settings.was_made_private() || was_restricted(&revocations, name);
+    if !is_public && (was_declared_public || is_revoked || was_deleted) {
+        // A command that publishes a part of the bucket would clear the evidence for `is_revoked`.
+        // So mark the bucket, unless it is marked already.
+        if is_revoked && !was_declared_public {
+            let change = BucketSettings::declare_public_in_vain();
+            unless_refused(client.configure_bucket(name, change).await)?;
+        }
+
         // No finding: the files are less exposed than the setting says.
         log::warn!(
             "the setting `buckets` has `{name}:public`, but a command has removed public access \

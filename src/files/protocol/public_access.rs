@@ -9,7 +9,8 @@
 //! bucket public again after a command has made it private. So the bucket has *marks*, which record
 //! who made a change:
 //!
-//! - `DECLARED_PUBLIC`: the configuration made the bucket public.
+//! - `DECLARED_PUBLIC`: the configuration declares the bucket public. If less than the whole bucket
+//!   is public, a command has limited the access.
 //! - `REMOVED` alone: a command made it private, and the configuration must leave it private.
 //! - `REMOVED` with `DECLARED_PRIVATE`: the configuration made it private, and may undo that.
 //!
@@ -29,7 +30,8 @@ use super::bucket::{BucketChange, BucketSettings, DELETED};
 const REMOVED: &str = "publicAccess";
 /// Accompanies `REMOVED` if the access was removed by the configuration, and not by a command.
 const DECLARED_PRIVATE: &str = "declaredPrivate";
-/// Marks a bucket that the configuration has made public.
+/// Marks a bucket that the configuration declares public. While the bucket is private, this mark
+/// has the value `DELETED` too.
 const DECLARED_PUBLIC: &str = "declaredPublic";
 
 /// The methods of [`BucketSettings`] that are for the other crates, and not for programs.
@@ -53,12 +55,18 @@ pub impl BucketSettings {
             }
         } else if self.is_public() {
             change.s3_wording.insert(REMOVED.to_owned(), DELETED.to_owned());
+            if self.was_declared_public() {
+                change.s3_wording.insert(DECLARED_PUBLIC.to_owned(), DELETED.to_owned());
+            }
         }
         change
     }
 
-    /// Clears the marks `REMOVED` and `DECLARED_PRIVATE`. Returns whether `REMOVED` was set.
+    /// Clears the marks of a private bucket. Returns whether `REMOVED` was set.
     fn take_private_mark(&mut self) -> bool {
+        if !self.is_public() {
+            self.s3_wording.remove(DECLARED_PUBLIC);
+        }
         self.s3_wording.remove(DECLARED_PRIVATE);
         self.s3_wording.remove(REMOVED).is_some()
     }
@@ -81,6 +89,14 @@ pub impl BucketSettings {
             BucketChange { public_read: Some(vec![String::new()]), ..BucketChange::default() };
         change.s3_wording.insert(DECLARED_PUBLIC.to_owned(), "true".to_owned());
         self.with_private_mark(change)
+    }
+
+    /// Returns the change to apply if the configuration declares the bucket public, but a command
+    /// has removed that access. The change only sets the mark `DECLARED_PUBLIC`.
+    fn declare_public_in_vain() -> BucketChange {
+        let mut change = BucketChange::default();
+        change.s3_wording.insert(DECLARED_PUBLIC.to_owned(), DELETED.to_owned());
+        change
     }
 
     /// Returns the change to apply if the configuration declares the bucket private, or no longer

@@ -180,6 +180,7 @@ mod tests {
             Revocation::PublicAccess("private".into()),
             Revocation::PublicSetting("limited".into()),
             Revocation::DeletedPublicBucket("declared".into()),
+            Revocation::DeletedPublicBucket("limited".into()),
         ];
         assert_eq!(revocations(&mut harness), expected);
 

@@ -28,9 +28,13 @@ impl Revocations {
         self.indexes.iter().map(|(revocation, index)| (revocation, *index))
     }
 
+    pub(crate) fn contains(&self, revocation: &Revocation) -> bool {
+        self.indexes.contains_key(revocation)
+    }
+
     /// Adds a revocation. Adding it again changes nothing.
     pub(crate) fn insert(&mut self, revocation: Revocation, index: u64) {
-        if self.indexes.contains_key(&revocation) {
+        if self.contains(&revocation) {
             return;
         }
         if self.indexes.len() == MAX_REVOCATIONS

@@ -5,6 +5,8 @@
 pub(crate) mod certificates;
 pub(crate) mod chores;
 pub(crate) mod clock_jumps;
+#[cfg(test)]
+mod declared_buckets;
 pub(crate) mod disasters;
 pub(crate) mod disk_changes;
 mod empty_volumes;

@@ -13,6 +13,7 @@ use super::execute::{Files, extended_name};
 use crate::protocol::bucket::{Bucket, BucketChange};
 use crate::protocol::limits::check_count;
 use crate::protocol::name::{FileName, printable, truncated_name};
+use crate::protocol::public_access::BucketSettingsExt;
 use crate::protocol::query::Query;
 use crate::protocol::recovery::Revocation;
 use crate::protocol::refusal::Refusal;
@@ -55,14 +56,16 @@ impl Files {
 
         // The store records revoked public access, so that neither a restore nor the servers'
         // configuration grants it again. A command that grants it again cancels that record. Any
-        // public access cancels `PublicAccess`. The other records say that access to the whole
-        // bucket was removed, so they stay until the whole bucket (the empty prefix) is readable
-        // again.
+        // public access cancels `PublicAccess`. `PublicSetting` stays until the whole bucket (the
+        // empty prefix) is readable again, and `DeletedPublicBucket` until the configuration has
+        // marked a new bucket of that name.
         if settings.is_public() {
             self.revocations.remove(&Revocation::PublicAccess(name.to_owned()));
         }
         if settings.lets_everybody_read("") {
             self.revocations.remove(&Revocation::PublicSetting(name.to_owned()));
+        }
+        if settings.was_declared_public() {
             self.revocations.remove(&Revocation::DeletedPublicBucket(name.to_owned()));
         }
         self.buckets.set(name, settings);

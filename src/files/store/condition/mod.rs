@@ -105,9 +105,7 @@ impl Files {
             self.remove(entry.index, record)?;
         }
 
-        if let Some(revocation) = self.revocation_by_deletion(name) {
-            self.remember(entry, revocation);
-        }
+        self.remember_deletion(entry, name);
 
         // Drop the open uploads and the settings. Otherwise they would reappear in the next bucket
         // of this name, which may be somebody else's.
@@ -116,19 +114,23 @@ impl Files {
         Ok(Answer::Done)
     }
 
-    /// Returns the record that must outlast the settings of a bucket when it is deleted. Without
-    /// it, a restore or the servers' configuration could grant access that a command has removed.
-    fn revocation_by_deletion(&self, name: &str) -> Option<Revocation> {
-        let settings = self.buckets.get(name)?;
-        let name = name.to_owned();
+    /// Records what must outlast the settings of a bucket when it is deleted. Otherwise a restore
+    /// or the servers' configuration could grant access that a command has removed.
+    fn remember_deletion(&mut self, entry: Entry<'_>, name: &str) {
+        let Some(settings) = self.buckets.get(name) else { return };
+        let deletion = Revocation::DeletedPublicBucket(name.to_owned());
+        // The successor of a bucket that the configuration made public has no mark of its own.
+        let is_declared = settings.was_declared_public() || self.revocations.contains(&deletion);
+        let is_limited = !settings.lets_everybody_read("")
+            && (settings.was_declared_public() || settings.is_public());
+
         if settings.was_made_private() {
-            Some(Revocation::PublicAccess(name))
-        } else if !settings.was_declared_public() {
-            None
-        } else if settings.lets_everybody_read("") {
-            Some(Revocation::DeletedPublicBucket(name))
-        } else {
-            Some(Revocation::PublicSetting(name))
+            self.remember(entry, Revocation::PublicAccess(name.to_owned()));
+        } else if is_declared && is_limited {
+            self.remember(entry, Revocation::PublicSetting(name.to_owned()));
+        }
+        if is_declared {
+            self.remember(entry, deletion);
         }
     }
 
