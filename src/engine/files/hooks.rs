@@ -14,6 +14,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::admission::FileAdmission;
+use super::corruption::stand_in_for;
 use super::identity::Evidence;
 use super::upkeep::FileUpkeep;
 use crate::observe::record::Recorder;
@@ -47,7 +48,8 @@ pub(crate) fn choose_seam(
         };
 
     // All three cases share the test for log entries that a different state machine has written.
-    Seam { admission, upkeep, is_foreign: Evidence::speaks_against }
+    // Only the file store ever needs a stand-in.
+    Seam { admission, upkeep, is_foreign: Evidence::speaks_against, stand_in: stand_in_for }
 }
 
 /// The default admission, for a state machine that has no hooks of its own.

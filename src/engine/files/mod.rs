@@ -18,7 +18,7 @@
 mod admission;
 mod bulk;
 pub(crate) mod client;
-pub(crate) mod corruption;
+mod corruption;
 mod expiry;
 pub(crate) mod hooks;
 mod identity;

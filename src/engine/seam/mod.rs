@@ -21,7 +21,8 @@ pub(crate) mod owner;
 pub(crate) mod shared_status;
 mod upkeep;
 
-use jangada_raft::{Entries, Index, MachineName};
+use bytes::Bytes;
+use jangada_raft::{ChunkId, Entries, Index, MachineName};
 use jangada_storage::Storage;
 
 use crate::observe::record::Recorder;
@@ -38,6 +39,7 @@ pub(crate) struct Seam {
     pub(crate) upkeep: Option<Box<dyn Upkeep>>,
     /// Detects entries that were written for a different state machine.
     pub(crate) is_foreign: IsForeign,
+    pub(crate) stand_in: StandIn,
 }
 
 /// A function that builds the right hooks for a starting server, given its empty state machine.
@@ -49,3 +51,7 @@ pub(crate) type ChooseSeam = fn(&dyn StateMachine, &Owner, &SharedStatus, &Recor
 /// It returns `true` if the log, with those entries appended, would belong to a machine other than
 /// the named one. It can only tell whether or not commands are those of the file store.
 pub(crate) type IsForeign = fn(MachineName, &dyn Storage, (Index, &Entries)) -> bool;
+
+/// A function that returns what a restore can use in place of a corrupted chunk, if enough of that
+/// chunk is intact.
+pub(crate) type StandIn = fn(&dyn Storage, ChunkId) -> Option<Bytes>;

@@ -132,11 +132,11 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
         clock,
         local: local.clone(),
     };
-    let Seam { admission, upkeep, is_foreign } =
+    let Seam { admission, upkeep, is_foreign, stand_in } =
         (launch.seam)(&*launch.machine, &owner, &shared, &recorder);
     // Only a state machine with an `Upkeep` can keep running after it has lost a chunk.
     let tolerates_loss = upkeep.is_some();
-    let repairs = Repairs::new(tolerates_loss);
+    let repairs = Repairs::new(tolerates_loss, stand_in);
     let has_corruption = repairs.corruption_flag();
     let machine = StateMachineActor::new(
         launch.machine,

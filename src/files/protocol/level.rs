@@ -51,7 +51,7 @@ impl FeatureLevel {
     /// Returns the version of the format in which a store at this level writes its snapshots.
     pub(crate) fn snapshot_format(self) -> u32 {
         match self {
-            level if level >= Self::RECOVERY => 7,
+            level if level >= Self::RECOVERY => 8,
             Self::BUCKET_SETTINGS | Self::SCOPES => 6,
             Self::ATTRIBUTES => 5,
             Self::LOCKS => 4,

@@ -48,7 +48,7 @@
 //!
 //! # Versions of the format
 //!
-//! The feature level of the store determines which version it writes. Versions 1 and 2 are still
+//! The feature level of the store determines which version it writes. Versions 1, 2 and 7 are still
 //! read, but never written.
 //!
 //! | feature level | version | what the version adds |
@@ -59,7 +59,8 @@
 //! | 2 | 4 | locks, and the feature level |
 //! | 3 | 5 | attributes, multipart uploads, access keys and limits |
 //! | 4 and 5 | 6 | settings of buckets, and tokens |
-//! | 6 | 7 | procedures, revocations, and the seals of blocks (`seal.rs`) |
+//! | only read | 7 | procedures and revocations |
+//! | 6 | 8 | the seals of blocks (`seal.rs`) |
 
 mod corruption;
 mod frozen;

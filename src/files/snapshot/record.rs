@@ -45,7 +45,7 @@ use crate::tables::upload::Uploads;
 pub(super) const MAGIC: &str = "jangada files";
 
 /// The latest version of the format. Which one is written depends on the feature level.
-pub(super) const VERSION: u32 = 7;
+pub(super) const VERSION: u32 = 8;
 
 /// The maximum size of a block or a piece, in bytes.
 pub(super) const MAX_CHUNK: usize = MAX_DATA;
@@ -316,7 +316,8 @@ impl Record<'_> {
             | Self::SettingsCount(_)
             | Self::Stamp { .. }
             | Self::Token { .. } => 6,
-            Self::Procedure { .. } | Self::Revocation { .. } | Self::Seal { .. } => 7,
+            Self::Procedure { .. } | Self::Revocation { .. } => 7,
+            Self::Seal { .. } => 8,
             _ => 0,
         }
     }

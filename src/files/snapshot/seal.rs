@@ -9,6 +9,9 @@
 //!
 //! If the second checksum is right, a server can restore all files of a corrupted block. It
 //! verifies each tail when it reads it, so only the files that were hit are unreadable.
+//!
+//! Raising the feature level rewrites no block, so a snapshot may also have older blocks without a
+//! seal.
 
 use super::record::{Record, encode, records};
 use crate::content::lost::LostTail;
@@ -16,7 +19,7 @@ use crate::content::{Content, checksum};
 use crate::protocol::metadata::ContentHash;
 
 /// The first version of the format that has seals.
-pub(super) const SEAL_VERSION: u32 = 7;
+pub(super) const SEAL_VERSION: u32 = 8;
 
 /// The size of the checksum and the hash of one content.
 const DIGEST_BYTES: usize = 8 + 32;

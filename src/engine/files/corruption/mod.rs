@@ -219,7 +219,7 @@ fn lost_chunk_behind(refusal: &Refusal, lost_upload_chunk: Option<ChunkId>) -> O
 
 /// Returns what a restore can use in place of a corrupted chunk of records, if the corruption has
 /// hit only the contents of the small files in it.
-pub(crate) fn stand_in_for(storage: &dyn Storage, id: ChunkId) -> Option<Bytes> {
+pub(super) fn stand_in_for(storage: &dyn Storage, id: ChunkId) -> Option<Bytes> {
     let corrupted = storage.unverified_chunk(&id)?;
     stand_in_for_block(ContentHash(id.0), &corrupted).map(Bytes::from)
 }

@@ -26,7 +26,6 @@ use jangada_net::Audit;
 use jangada_raft::{ChunkId, Time};
 
 use super::{LostChunk, RETRY_AFTER};
-use crate::files::corruption::stand_in_for;
 use crate::messages::SnapshotRequest;
 use crate::server::Server;
 
@@ -124,7 +123,11 @@ impl Server {
     /// Returns what a restore can use in place of a block of which no copy was found, if the
     /// corruption has hit only file contents.
     pub(in crate::server) fn stand_in_for(&self, chunk: ChunkId) -> Option<Bytes> {
-        if self.is_corrupted(&chunk) { stand_in_for(&*self.storage, chunk) } else { None }
+        if self.is_corrupted(&chunk) {
+            (self.repairs.stand_in)(&*self.storage, chunk)
+        } else {
+            None
+        }
     }
 
     /// Returns whether the state machine can keep running after it has lost a chunk. Only the file

@@ -57,6 +57,7 @@ use super::{InputData, Server};
 use crate::messages::SnapshotRequest;
 use crate::observe::event::EventKind;
 use crate::observe::record::RecorderExt;
+use crate::seam::StandIn;
 use archive::ArchiveSearches;
 use corrupted::CorruptedChunks;
 
@@ -96,6 +97,7 @@ pub(super) struct Repairs {
     is_state_suspended: bool,
     /// The chunks of which no copy was found; `None` if the state machine cannot tolerate any loss.
     corrupted: Option<CorruptedChunks>,
+    stand_in: StandIn,
     archive: ArchiveSearches,
     /// The chunk for which a snapshot replacement has failed once. If the local copy and the
     /// archive fail too, the peers are asked for their snapshots one last time.
@@ -138,7 +140,7 @@ impl LostChunk {
 impl Repairs {
     /// Creates the initial state. `tolerates_loss` says whether the state machine can continue
     /// without a chunk.
-    pub(super) fn new(tolerates_loss: bool) -> Self {
+    pub(super) fn new(tolerates_loss: bool, stand_in: StandIn) -> Self {
         Self {
             lost: BTreeMap::new(),
             repaired: BTreeSet::new(),
@@ -146,6 +148,7 @@ impl Repairs {
             state_needs_restore: false,
             is_state_suspended: false,
             corrupted: tolerates_loss.then(CorruptedChunks::default),
+            stand_in,
             archive: ArchiveSearches::default(),
             last_round: None,
             log_cleanup: None,

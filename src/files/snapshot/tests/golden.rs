@@ -193,7 +193,8 @@ fn golden_snapshots_are_restored() {
 /// Servers with equal states must have equal chunks, even if they run different builds.
 #[test]
 fn golden_snapshot_is_what_is_written_now() {
-    for version in FeatureLevel::FIRST.snapshot_format()..=record::VERSION {
+    for level in FeatureLevel::FIRST.get()..=FeatureLevel::NEWEST.get() {
+        let version = FeatureLevel::new(level).snapshot_format();
         let (.., golden) = read(version);
         let written = chunks(store(version).store.freeze());
         assert!(written.iter().map(|(_, bytes)| &bytes[..]).eq(golden), "format {version}");

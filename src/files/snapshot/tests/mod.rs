@@ -537,9 +537,9 @@ fn rejects_corrupted_chunks() {
 
 #[test]
 fn rejects_other_format_versions() {
-    let other = record::Record::Header { magic: record::MAGIC, version: 8 };
+    let other = record::Record::Header { magic: record::MAGIC, version: 9 };
     let chunk = Bytes::from(postcard::to_stdvec(&other).unwrap());
-    assert_eq!(outcome([&chunk]).unwrap_err(), RestoreError::Version { found: 8 });
+    assert_eq!(outcome([&chunk]).unwrap_err(), RestoreError::Version { found: 9 });
 }
 
 /// If the base has changed, its hash cannot be continued, but the result must be right all the
