@@ -170,8 +170,13 @@ fn golden_snapshots_are_restored() {
 
         for store in [in_memory, on_disk] {
             assert_eq!((store.state_hash(), store.digest().0), (state_hash, digest));
-            // The next snapshot is in the format of its feature level.
-            assert_eq!(chunks_of(&store), chunks_of(&expected));
+            // The next snapshot is in the format of its feature level. For format 7, that is format
+            // 8, but a block on the disk is reused although it has no seal.
+            let mut next = chunks_of(&expected);
+            if version == 7 && store.files.cache.has_store() {
+                next[1] = blake3::hash(&chunks[1]).into();
+            }
+            assert_eq!(chunks_of(&store), next);
             let mut harness = Harness { store, log: log.clone(), session, serial: 200 };
             assert_eq!(harness.cat("small").unwrap(), b"hello, world");
             for (file, mut plain) in [
