@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 T = TypeVar("T")
-FILE, PIECES, ATTRIBUTES, AUTHOR, LOST_TAIL = 1, 8, 12, 20, 22
+FILE, PIECES, ATTRIBUTES, AUTHOR, LOST_TAIL, SEAL = 1, 8, 12, 20, 22, 25
 TAG, RUN = 16, 1024
 
 
@@ -110,7 +110,7 @@ class Archive:
     def files(self, point: str) -> Iterator[File]:
         chunks = self.chunks(point)
         header = Postcard(next(chunks))
-        assert (header.number(), header.sized()) == (0, b"jangada files") and 3 <= header.number() <= 7
+        assert (header.number(), header.sized()) == (0, b"jangada files") and 3 <= header.number() <= 8
         while (block := next(chunks))[0] == FILE:
             for file in files_in(Postcard(block)):
                 pieces = []
@@ -144,6 +144,8 @@ def files_in(block: Postcard) -> list[File]:
             files[-1].mode = others.optional(others.number) if others.read(1) else None
         elif kind[0] == LOST_TAIL:
             raise ValueError(f"{files[-1].name} was corrupted on the server: read an earlier point")
+        elif kind[0] == SEAL:
+            _digests, _checksum = block.sized(), block.number()
         elif kind[0] == PIECES:
             _lengths, _hash = block.sized(), block.sized()
         else:

@@ -162,11 +162,14 @@ def flip_middle(content):
 
 
 def interrupt(command, between, end):
-    """Ends a command with a signal when it has fetched some 20 MiB."""
+    """Ends a command with a signal when it has fetched some 20 MiB, and the cluster has a photo."""
     is_held, may_go_on = threading.Event(), threading.Event()
 
+    def is_far_enough():
+        return sum(between.sizes) > 20 << 20 and attempt(ENV + "jangada ls --names photos/public/").stdout != ""
+
     def hold_when_far_enough(request):
-        if "/packs/" in request.path and request.command == "GET" and sum(between.sizes) > 20 << 20:
+        if "/packs/" in request.path and request.command == "GET" and is_far_enough():
             is_held.set()
             may_go_on.wait()
         return True
