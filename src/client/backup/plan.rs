@@ -511,7 +511,11 @@ impl Client {
     /// Returns whether `file` has the same content as `entry`. If the cluster does not know the
     /// file's hash, the file is downloaded to compute it. A corrupted file cannot be downloaded, so
     /// it matches only if it has the saved UUID and revision.
-    async fn has_content(&self, file: &FileInfo, entry: &BackupEntry) -> Result<bool, Error> {
+    pub(super) async fn has_content(
+        &self,
+        file: &FileInfo,
+        entry: &BackupEntry,
+    ) -> Result<bool, Error> {
         if file.hash.is_some() || file.size != entry.size {
             return Ok(file.hash.as_ref() == Some(&entry.hash));
         }
@@ -533,7 +537,7 @@ impl Client {
 /// Returns the names of the attributes in which a file of the cluster differs from the saved
 /// `entry`. They include `layout` if the file has another number of `parts` (of a multipart
 /// upload). An older backup has no layouts, and may have no attributes.
-fn metadata_differences(
+pub(super) fn metadata_differences(
     manifest: &Manifest,
     entry: &BackupEntry,
     attributes: &Attributes,

@@ -27,7 +27,7 @@ use serde::Serialize;
 use tokio::sync::Mutex as AsyncMutex;
 
 use super::corrupted::BackupCorruptionExt;
-use super::plan::{ClientRestoreExt, RestoreOptions, Step};
+use super::plan::{ClientRestoreExt, RestoreOptions, Step, metadata_differences};
 use super::{Archive, BackupEntry, BackupSource, FailedFile, LeftOut, Manifest, one_piece};
 use crate::api::FilePart;
 use crate::api::attributes::for_older_server;
@@ -36,7 +36,7 @@ use crate::concurrent::{for_each_index, locked};
 use crate::content::Content;
 use crate::error::{Error, Refusal};
 use crate::files::Precondition;
-use crate::{FileInfo, PutOptions};
+use crate::{FileDetails, FileInfo, PutOptions};
 
 /// The result of a restore.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
@@ -244,7 +244,12 @@ impl Client {
             let remaining = locked(&shared_report).not_tried;
             locked(&progress)(total - remaining, total);
 
-            let outcome = restoring.restore_file(entry, step).await;
+            let outcome = match restoring.restore_file(entry, step).await {
+                Err(Error::Refused(_)) if restoring.was_stored_meanwhile(entry, step).await => {
+                    Ok(FileOutcome::complete())
+                }
+                outcome => outcome,
+            };
             let is_general_failure =
                 outcome.as_ref().is_err_and(|error| restoring.affects_all_files(error));
             if is_general_failure {
@@ -290,6 +295,22 @@ impl<'a> Restoring<'a> {
         // archive reports that its object store refuses all reads.
         let is_refusal = matches!(error, Error::InvalidRequest(_));
         !is_about_the_file(error) || (is_refusal && self.is_source_refused.load(Relaxed))
+    }
+
+    /// Returns whether the cluster has got the saved file since `step` was planned. A server may
+    /// finish the last uploads of an interrupted restore only after the next one has begun.
+    async fn was_stored_meanwhile(&self, entry: &BackupEntry, step: &Step) -> bool {
+        let Step::Store(planned) = *step else { return false };
+        let details = self.client.details(&entry.name, None, Consistency::Linearizable).await;
+        let Ok(FileDetails { file, attributes, parts, ttl_ms: None, .. }) = details else {
+            return false;
+        };
+
+        let is_new = planned != Precondition::Version(file.uuid, file.revision);
+        let differences = metadata_differences(&self.source.manifest, entry, &attributes, parts);
+        is_new
+            && differences.is_empty()
+            && self.client.has_content(&file, entry).await.unwrap_or(false)
     }
 
     /// Fetches the saved content of `entry`, and notes if the object store refuses all reads.

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::TryStreamExt;
+use jangada_client::internal::RestoreOptions;
 use jangada_client::internal::api::{CHECKUP, Checkup};
 use jangada_client::internal::prelude::*;
 use jangada_client::{Backup, BackupSource, Client, Content, Precondition};
@@ -407,9 +408,14 @@ impl<'a> Trial<'a> {
             succeeds(client.delete(second, Precondition::Always).await)?;
         }
         let source = succeeds(BackupSource::read(self.backup.clone()).await)?;
+        let early_plan = succeeds(client.plan_restore(&source, RestoreOptions::default()).await)?;
         let replace = false;
         let report = succeeds(client.restore_from(&source, replace, |_, _| {}).await)?;
         ensure!(report.failed.is_empty(), CONTAINED, "the restore fails: {report:?}");
+
+        // The uploads of an interrupted restore can take effect after its repetition is planned.
+        let (report, _) = succeeds(client.carry_out(early_plan, |_, _| {}).await)?;
+        ensure!(report.failed.is_empty(), CONTAINED, "the repeated restore fails: {report:?}");
         self.model.files.extend(self.saved.clone());
         Ok(())
     }
