@@ -18,7 +18,7 @@ use uuid::Uuid;
 use super::disk::Disk;
 use super::lists::{ChunkWalk, is_list};
 use super::segments::{LostEntries, SegmentLog, Tolerance};
-use super::{ChunkReader, ChunkWrite, Storage, StorageError};
+use super::{ChunkReader, ChunkWrite, MAX_CHUNK_BYTES, Storage, StorageError};
 use crate::identity::Identity;
 
 /// How many bytes of entries or chunks are copied before the salvage waits for the disk. A log
@@ -204,9 +204,7 @@ fn copy_chunks<D: Disk>(
                     return Err(SalvageError::NeedsChunk(error));
                 }
                 lost_chunks.push(id);
-                // Store an empty placeholder. It does not match the chunk's hash, so the chunk
-                // counts as corrupted on the new disk too.
-                Bytes::new()
+                remains_of(old, id)
             }
             Err(error) => return Err(error.into()),
         };
@@ -224,6 +222,18 @@ fn copy_chunks<D: Disk>(
 
     flush_chunks(fresh, last_write)?;
     Ok(lost_chunks)
+}
+
+/// Returns what the new disk stores in place of a lost chunk: its corrupted bytes, because small
+/// files among them may be intact, or else an empty placeholder. Neither matches the chunk's hash,
+/// so the chunk counts as corrupted on the new disk too.
+fn remains_of(old: &dyn Storage, id: ChunkId) -> Bytes {
+    // A list is followed without being verified again, so its corrupted bytes must not be stored.
+    if is_list(&id) {
+        return Bytes::new();
+    }
+    let corrupted = old.unverified_chunk(&id);
+    corrupted.filter(|bytes| bytes.len() <= MAX_CHUNK_BYTES).unwrap_or_default()
 }
 
 /// Waits until the chunk writes up to `last_write` are durable. Fails if the disk has no space for

@@ -10,6 +10,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::try_join_all;
 use jangada_client::{Client, Precondition};
 use jangada_files::internal::Corruption as Report;
@@ -36,6 +37,10 @@ const SALVAGED: &str = "/var/lib/salvaged";
 const OLD: &str = "kept/only-in-the-snapshot";
 /// A file that is written after the snapshot, and so is only in the log.
 const RECENT: &str = "kept/only-in-the-log";
+/// The content of a small file, by which it is found in its block.
+const SMALL_CONTENT: [u8; 300] = [b's'; 300];
+/// A small file in the same block, to which bytes are appended after the snapshot.
+const NEIGHBOUR: &str = "kept/neighbour";
 /// About how many files a store needs before its snapshot has *lists*: chunks that refer to other
 /// chunks.
 const MANY_FILES: usize = 1040;
@@ -83,6 +88,8 @@ enum Target {
     Block,
     /// A chunk of the snapshot that refers to other chunks.
     List,
+    /// The block with `SMALL_CONTENT`, of which only that content is corrupted.
+    SmallFile,
 }
 
 /// A record on a disk, with its location.
@@ -94,7 +101,7 @@ struct StoredRecord {
 
 impl RecordCase {
     pub(super) fn all() -> Vec<Self> {
-        use Target::{Block, Header, List, RecentEntry, Snapshot, Vote};
+        use Target::{Block, Header, List, RecentEntry, SmallFile, Snapshot, Vote};
 
         let mut cases = Vec::new();
         for target in [Header, Vote, Snapshot, RecentEntry, Block, List] {
@@ -106,6 +113,11 @@ impl RecordCase {
                 }
             }
         }
+
+        let corruption = Corruption::ZeroedBytes;
+        for servers in [1, 3] {
+            cases.push(Self { target: SmallFile, is_in_head: false, corruption, servers });
+        }
         cases
     }
 
@@ -115,7 +127,7 @@ impl RecordCase {
             (Corruption::FlippedBit, _) | (_, Target::Header | Target::Vote | Target::Snapshot) => {
                 0
             }
-            (_, Target::RecentEntry) => 1,
+            (_, Target::RecentEntry | Target::SmallFile) => 1,
             // Any file of the snapshot may be lost. `salvage` checks that the later files survive.
             (_, Target::Block | Target::List) => usize::MAX,
         }
@@ -174,8 +186,16 @@ async fn store(cluster: &Cluster, case: RecordCase, rng: &mut Rng) -> Check<Mode
     if case.target == Target::List {
         copy_many_times(&client, &mut model).await?;
     }
+    if case.target == Target::SmallFile {
+        model.put(&client, "kept/hit", Bytes::from_static(&SMALL_CONTENT)).await?;
+        model.put(&client, NEIGHBOUR, Bytes::from("before")).await?;
+    }
     take_snapshots(cluster, rng).await;
 
+    if case.target == Target::SmallFile {
+        succeeds(client.append_bytes(NEIGHBOUR, " and after").await)?;
+        model.files.insert(NEIGHBOUR.to_owned(), Bytes::from("before and after"));
+    }
     let size = *rng.pick(&[100, 100_000]);
     model.put(&client, "kept/before", rng.bytes(100)).await?;
     model.put(&client, RECENT, rng.bytes(size)).await?;
@@ -205,9 +225,13 @@ fn corrupt(cluster: &Cluster, machine: &Machine, case: RecordCase, rng: &mut Rng
     let chosen = if case.target == Target::List { records.first() } else { records.last() };
     let record = succeeds(chosen.ok_or("the disk has no such record"))?;
 
-    // Pick `ZEROED_BYTES` consecutive bytes in the head or in the payload. Either zero them all, or
-    // flip one bit among them.
-    let area = if case.is_in_head { 0..HEAD_BYTES } else { HEAD_BYTES..record.bytes.len() };
+    // Pick `ZEROED_BYTES` consecutive bytes in the case's part of the record. Either zero them all,
+    // or flip one bit among them.
+    let area = match record.find(&SMALL_CONTENT) {
+        _ if case.is_in_head => 0..HEAD_BYTES,
+        Some(start) => start..start + SMALL_CONTENT.len(),
+        None => HEAD_BYTES..record.bytes.len(),
+    };
     let start = rng.range(area.start as u64..(area.end - ZEROED_BYTES + 1) as u64) as usize;
     let changed = case.corruption.apply(&record.bytes[start..start + ZEROED_BYTES], rng);
     machine.drive.overwrite(machine.data, &record.file, record.offset + start, &changed);
@@ -240,9 +264,14 @@ fn first_record(bytes: &[u8]) -> Option<&[u8]> {
 }
 
 impl StoredRecord {
+    /// Returns the offset at which the record has these bytes.
+    fn find(&self, bytes: &[u8]) -> Option<usize> {
+        self.bytes.windows(bytes.len()).position(|it| it == bytes)
+    }
+
     fn is(&self, target: Target) -> bool {
         let kind = self.bytes[KIND_FIELD];
-        let mentions = |name: &str| self.bytes.windows(name.len()).any(|it| it == name.as_bytes());
+        let mentions = |name: &str| self.find(name.as_bytes()).is_some();
         match target {
             Target::Header => kind == HEADER,
             Target::Vote => kind == VOTE,
@@ -250,6 +279,7 @@ impl StoredRecord {
             Target::RecentEntry => kind == ENTRIES && mentions(RECENT),
             Target::Block => kind == CHUNK && mentions(OLD),
             Target::List => kind == LIST,
+            Target::SmallFile => kind == CHUNK && self.find(&SMALL_CONTENT).is_some(),
         }
     }
 }

@@ -75,6 +75,11 @@ fn some_corrupted_records_are_corrected_or_salvaged() {
 }
 
 #[test]
+fn a_salvage_keeps_the_other_files_in_the_block_of_a_corrupted_small_file() {
+    sweep_records(|number| number >= 48);
+}
+
+#[test]
 #[ignore = "slow: scripts/check slow_tests"]
 fn all_corrupted_records_are_corrected_or_salvaged() {
     sweep_records(|_| true);

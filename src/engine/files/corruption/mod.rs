@@ -14,6 +14,7 @@
 //! effect.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use bytes::Bytes;
 use jangada_files::internal::prelude::*;
@@ -37,6 +38,11 @@ struct WithLost {
 impl ChunkReader for WithLost {
     fn chunk(&self, id: &ChunkId) -> Option<Bytes> {
         self.stored.chunk(id)
+    }
+
+    /// A lost block may still hold intact small files, which are read and verified one by one.
+    fn chunk_range(&self, id: &ChunkId, place: Range<usize>) -> Option<Bytes> {
+        self.stored.chunk_range(id, place)
     }
 
     fn has_chunk(&self, id: &ChunkId) -> bool {
