@@ -8,6 +8,7 @@
 
 mod queries;
 mod step;
+mod step_session;
 mod store;
 
 use std::cell::Cell;

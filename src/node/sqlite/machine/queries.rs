@@ -49,7 +49,7 @@ impl<S: Schema> SqliteMachine<S> {
         store.session.reset_counters()?;
 
         // Until the first command has run the migrations, only `self.empty` has the schema.
-        let session = if self.version == 0 { &self.empty } else { &store.session };
+        let session = if self.version == 0 { &self.empty } else { &*store.session };
         session.sources().set_query(self.next_random());
         let budget = Budget {
             instructions: Some(SHORT_INSTRUCTIONS),

@@ -81,18 +81,6 @@ impl Step {
         })
     }
 
-    /// Opens the savepoint `step`. It first resets `last_insert_rowid()` and `changes()`, whose
-    /// values from earlier steps would be missing on a node that has restarted.
-    pub(super) fn begin(&self, session: &Session) -> rusqlite::Result<()> {
-        match self.edition {
-            // Writing row 0 of jangada's own table sets `last_insert_rowid()` to 0 and `changes()`
-            // to 1. `own` runs SQL without the rules, which forbid applications to use that table.
-            Edition::First => session.own("REPLACE INTO _jangada (rowid) VALUES (0)")?,
-            Edition::Second => session.reset_counters()?,
-        }
-        session.own("SAVEPOINT step")
-    }
-
     /// Executes the step. If it fails, the caller must roll it back.
     pub(super) fn run(&self, session: &Session, budget: Budget) -> Reply {
         // Make the SQL date functions and `random()` use this step's time and seed.

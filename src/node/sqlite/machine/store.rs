@@ -21,6 +21,7 @@ use jangada_machine::internal::Records;
 use rusqlite::{Connection, OpenFlags, OptionalExtension};
 
 use super::step::{Reply, Step, Work};
+use super::step_session::StepSession;
 use crate::DiskResult;
 use crate::sqlite::catalog::{self, RESET_SEQUENCES, SEQUENCES};
 use crate::sqlite::memory::{self, Allowance};
@@ -51,7 +52,7 @@ pub(super) enum Effect {
 
 pub(super) struct Store {
     pub(super) checkpointer: Checkpointer,
-    pub(super) session: Session,
+    pub(super) session: StepSession,
     /// Exports read through this handle. It is closed after the connection, because closing any
     /// handle of a file releases all locks that the process has on that file.
     file: Arc<File>,
@@ -87,7 +88,7 @@ impl Store {
         Ok(Self {
             checkpointer: Checkpointer::default(),
             data_version: data_version(&session.db)?,
-            session,
+            session: StepSession::new(session)?,
             file: Arc::new(File::open(path)?),
             path: path.to_owned(),
             uncommitted: Vec::new(),
@@ -135,9 +136,9 @@ impl Store {
             Edition::First => None,
             Edition::Second => step.value_bytes(),
         };
-        step.begin(&self.session)?;
+        self.session.begin_step(step.edition)?;
         step.run(&self.session, Budget { value_bytes, ..Budget::default() })?;
-        Ok(self.session.own("RELEASE step")?)
+        Ok(self.session.end_step()?)
     }
 
     /// Runs a step of the log, and keeps its effect unless it fails.
@@ -206,7 +207,7 @@ impl Store {
         let is_kept = effect == Effect::Kept;
 
         self.recover()?;
-        step.begin(&self.session)?;
+        self.session.begin_step(step.edition)?;
         // `_allowance` is a guard that enforces the memory limit until it is dropped.
         let reply = match memory.map(Allowance::of) {
             Some(_allowance) => step.run(&self.session, budget).map_err(SqlError::blaming_memory),
@@ -225,12 +226,9 @@ impl Store {
             }
             // SQLite has rolled back the whole transaction, so the earlier steps must run again.
             _ if self.session.db.is_autocommit() => return self.recover().map(|()| reply),
-            _ => {
-                self.session.own("ROLLBACK TO step")?;
-                self.session.after_rollback()?;
-            }
+            _ => self.session.roll_back_step()?,
         }
-        self.session.own("RELEASE step")?;
+        self.session.end_step()?;
         Ok(reply)
     }
 

@@ -156,21 +156,6 @@ impl Session {
         Ok(())
     }
 
-    /// Resets `last_insert_rowid()` and `changes()` to 0. Their previous values must not be
-    /// visible, because a node that has restarted would not have them.
-    ///
-    /// As a side effect, SQLite parses the schema again if a rollback has discarded it. That must
-    /// happen here, because it could fail later, once the limit on values is lowered.
-    pub(super) fn reset_counters(&self) -> rusqlite::Result<()> {
-        #[expect(unsafe_code, reason = "rusqlite cannot set this number")]
-        // SAFETY: the handle is valid while `db` is borrowed.
-        unsafe {
-            ffi::sqlite3_set_last_insert_rowid(self.db.handle(), 0);
-        }
-        // A `DELETE` that matches no row sets `changes()` to 0.
-        self.own("DELETE FROM _jangada WHERE 0")
-    }
-
     /// Empties the page cache, whose growth counts towards the memory limit of a transaction.
     pub(super) fn release_pages(&self) -> rusqlite::Result<()> {
         self.db.cache_flush()?;
