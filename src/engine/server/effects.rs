@@ -54,7 +54,9 @@ impl Server {
             Effect::Send { to, message } => self.send(to, message),
             Effect::Install(meta) => self.install(&meta),
             Effect::Compact(to) => self.storage.compact(to),
-            Effect::SnapshotOffered { last_included } => self.snapshots.offered(last_included),
+            Effect::SnapshotOffered { last_included } => {
+                self.snapshots.offered(last_included, self.repairs.corrupted_chunks());
+            }
             Effect::SnapshotPartArrived { part, .. } => {
                 if let InputData::Message(Attachment::SnapshotData(bytes)) = data {
                     self.receive_snapshot_part(part, bytes, now);

@@ -206,6 +206,12 @@ impl Case {
         self.archive == Archive::Outdated && self.appends_natively()
     }
 
+    /// Returns whether one server is cut off during the cure, and then catches up from a snapshot.
+    /// It knows of the corruption, but never applies the entries that have the correct bytes.
+    pub(super) fn one_misses_cure(&self) -> bool {
+        self.servers == 3 && self.moment == Moment::Running && self.archive == Archive::Off
+    }
+
     /// Returns this case with `block` and `second` swapped, so that its methods make predictions
     /// about the second file. Returns `None` if only one file is corrupted.
     pub(super) fn of_second_file(&self) -> Option<Self> {

@@ -26,11 +26,12 @@ use tokio::time::sleep;
 
 use super::case::{Archive, Case, Cure, Moment};
 use super::model::{FOLDER, Model, TWIN, VICTIM, succeeds};
-use super::open_archive;
+use super::{SNAPSHOT_TIME, open_archive};
 use crate::archive::points_in;
 use crate::cluster::Cluster;
 use crate::cluster::machine::Signal;
-use crate::cluster::waiting::{eventually, heal};
+use crate::cluster::waiting::{catch_up, eventually, heal};
+use crate::network::{Effect, Hosts};
 use crate::random::Rng;
 use crate::setup::FREQUENT_SCRUB;
 use crate::tools::{Folder, sync_up};
@@ -183,15 +184,28 @@ impl<'a> Trial<'a> {
         self.read_all(rng).await?;
         self.cluster.note(format_args!("the cure is {:?}", self.case.cure));
         let client = self.cluster.client(rng);
+        if self.case.one_misses_cure() {
+            self.write_files_without_one_server(rng).await?;
+        } else {
+            self.write_files(&client, rng).await?;
+        }
 
+        self.read_all(rng).await?;
+        self.archive_now(&client).await?;
+        self.restart(rng).await?;
+        self.read_all(rng).await
+    }
+
+    /// Replaces or deletes the corrupted files.
+    async fn write_files(&mut self, client: &Client, rng: &mut Rng) -> Check {
         // Overwrite the twin, because no saved copy has the bytes that were appended to it.
-        self.model.put(&client, TWIN, rng.bytes(10)).await?;
+        self.model.put(client, TWIN, rng.bytes(10)).await?;
         if let Some((second, _)) = self.model.second {
-            self.model.put(&client, second, self.saved[second].clone()).await?;
+            self.model.put(client, second, self.saved[second].clone()).await?;
         }
         match self.case.cure {
-            Cure::Upload => self.model.put(&client, VICTIM, self.saved[VICTIM].clone()).await?,
-            Cure::Restore => self.restore(&client).await?,
+            Cure::Upload => self.model.put(client, VICTIM, self.saved[VICTIM].clone()).await?,
+            Cure::Restore => self.restore(client).await?,
             Cure::Sync => sync_up(self.cluster, rng, FOLDER, &self.model.files).await?,
             Cure::Delete => {
                 succeeds(client.delete(VICTIM, Precondition::Always).await)?;
@@ -199,11 +213,26 @@ impl<'a> Trial<'a> {
             }
         }
         self.model.at_risk.clear();
+        Ok(())
+    }
 
-        self.read_all(rng).await?;
-        self.archive_now(&client).await?;
-        self.restart(rng).await?;
-        self.read_all(rng).await
+    /// Replaces or deletes the corrupted files while one server is cut off. The others then drop
+    /// these entries from their logs, so that the server has to catch up from a snapshot.
+    async fn write_files_without_one_server(&mut self, rng: &mut Rng) -> Check {
+        let mut others = self.cluster.machines();
+        let lagging = others.swap_remove(rng.below(self.case.servers) as usize);
+        let cut = self.cluster.network.between(Hosts::only(lagging.id.0), Hosts::ALL, Effect::Cut);
+
+        let client = self.cluster.client_of(&others, rng);
+        self.write_files(&client, rng).await?;
+        for _ in 0..3 {
+            self.model.put(&client, "kept/later", rng.bytes(20)).await?;
+            client.snapshots().await;
+            sleep(SNAPSHOT_TIME).await;
+        }
+
+        drop(cut);
+        catch_up(self.cluster, &lagging).await
     }
 
     /// Reads all files at each server. `jangada doctor` must then list each file whose read has

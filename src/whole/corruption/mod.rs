@@ -135,7 +135,7 @@ fn setup(case: Case, rng: &mut Rng) -> Setup {
     // needs a snapshot.
     if matches!(case.moment, Moment::OneIsAbsent | Moment::OneLags) {
         setup.keep_long_log();
-    } else if case.moment == Moment::OneIsFarBehind {
+    } else if case.moment == Moment::OneIsFarBehind || case.one_misses_cure() {
         setup.keep_short_log();
     }
 

@@ -113,6 +113,15 @@ fn a_native_append_waits_for_a_repair_from_an_older_block() {
 }
 
 #[test]
+fn a_server_that_misses_the_cure_gets_the_bytes_with_the_snapshot() {
+    let cases = |rng: &mut Rng| {
+        let all = Case::all(rng).into_iter().filter(Case::one_misses_cure);
+        all.map(|case| Case { cure: Cure::Upload, ..case }).collect()
+    };
+    sweep(cases, |number| number < 6);
+}
+
+#[test]
 fn a_long_copy_is_verified_to_its_end() {
     let is_traced = variable("JANGADA_CASE").is_some();
     assert_eq!(outcome_of(long_copy::run, 1, is_traced).violation, None);

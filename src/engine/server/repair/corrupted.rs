@@ -3,7 +3,8 @@
 //! The chunk then counts as *corrupted*. The file store refuses to read the files that need it, and
 //! serves all others. The server takes a snapshot that can be restored without the chunk, and keeps
 //! looking for it: a peer may come back, or a read error may pass. An upload of the same bytes
-//! repairs the chunk, too.
+//! repairs the chunk, too. A server that installs a peer's snapshot may skip such an upload, so the
+//! download of a snapshot requests the corrupted chunks in it.
 //!
 //! A chunk holds either the content of a file, or a *block* with the records of several files. A
 //! snapshot can be restored without a file's content, but not without the records of a block. The
@@ -71,6 +72,10 @@ enum SnapshotState {
 }
 
 impl CorruptedChunks {
+    pub(super) fn ids(&self) -> impl Iterator<Item = ChunkId> {
+        self.ids.iter().copied()
+    }
+
     fn insert(&mut self, chunk: ChunkId, now: Time) {
         self.ids.insert(chunk);
         self.lost_at = now;

@@ -160,6 +160,11 @@ impl Repairs {
         self.corrupted.as_ref().map(|corrupted| corrupted.flag.clone()).unwrap_or_default()
     }
 
+    /// Returns the chunks of which no copy was found.
+    pub(super) fn corrupted_chunks(&self) -> impl Iterator<Item = ChunkId> {
+        self.corrupted.iter().flat_map(CorruptedChunks::ids)
+    }
+
     /// Forgets the needed chunks before a restore, which will detect any that are still missing.
     pub(super) fn start_over(&mut self) {
         self.lost.retain(|_, lost| !lost.needed);
@@ -539,7 +544,7 @@ impl Server {
         if bytes.len().is_multiple_of(32) && self.snapshots.is_being_replaced() {
             let list = SnapshotPart::Chunk(list_id(bytes));
             if self.snapshots.has_requested(&list) {
-                return self.receive_replacement_part(list, bytes);
+                return self.receive_audited_part(list, bytes);
             }
         }
 
@@ -552,17 +557,16 @@ impl Server {
             && !self.snapshots.has_requested(&part);
         let is_lost = self.repairs.lost.contains_key(&chunk) || self.is_corrupted(&chunk);
         if !is_lost && !ends_replacement {
-            // This server was not looking for the chunk, so only a replacement can have a use for
-            // it.
-            return self.receive_replacement_part(part, bytes);
+            // This server was not looking for the chunk, so only a download can have a use for it.
+            return self.receive_audited_part(part, bytes);
         }
 
-        // Store the lost chunk. A running replacement may have requested the same chunk.
+        // Store the lost chunk. A running download may have requested the same chunk.
         self.repairs.repaired.insert(chunk);
         self.cancel_replacement_for(chunk);
         self.store_repaired(chunk, bytes.clone(), from);
         if self.snapshots.has_requested(&part) {
-            self.receive_replacement_part(part, bytes);
+            self.receive_audited_part(part, bytes);
         }
         self.poll_storage(self.clock.now());
     }

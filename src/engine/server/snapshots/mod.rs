@@ -228,7 +228,12 @@ impl Snapshots {
     }
 
     /// Handles the leader's offer of a snapshot. A repeated offer continues the running download.
-    pub(super) fn offered(&mut self, last_included: Position) {
+    /// A new download also requests the `corrupted` chunks, if the snapshot has them.
+    pub(super) fn offered(
+        &mut self,
+        last_included: Position,
+        corrupted: impl IntoIterator<Item = ChunkId>,
+    ) {
         match &mut self.fetching {
             Some(fetching)
                 if fetching.source.is_none() && fetching.fetch.last_included() == last_included =>
@@ -238,7 +243,8 @@ impl Snapshots {
             // Start a new download, in place of any other and of the server's own snapshot.
             _ => {
                 self.taking = None;
-                let fetch = SnapshotDownload::new(last_included, self.lost_chunk());
+                let lost = corrupted.into_iter().chain(self.lost_chunk());
+                let fetch = SnapshotDownload::new(last_included, lost);
                 self.fetching = Some(FetchState { fetch, source: None, offered: true });
             }
         }
@@ -550,7 +556,7 @@ mod tests {
         snapshots.taking = Some(taking(true));
         assert!(snapshots.awaiting().is_some());
         // The log catches up with the leader's snapshot before the chunk comes.
-        snapshots.offered(Position::default());
+        snapshots.offered(Position::default(), []);
         snapshots.fetching = None;
         snapshots.taking = Some(taking(false));
         assert!(snapshots.awaiting().is_none());

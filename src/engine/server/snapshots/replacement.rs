@@ -195,7 +195,8 @@ impl Server {
         // chunk.
         let required_chunk =
             if self.suspended_entry().is_some() { None } else { snapshots.lost_chunk() };
-        let fetch = SnapshotDownload::new(last_included, required_chunk);
+        let lost = self.repairs.corrupted_chunks().chain(required_chunk);
+        let fetch = SnapshotDownload::new(last_included, lost);
         self.snapshots.taking = None;
         self.snapshots.fetching = Some(FetchState { fetch, source: Some(source), offered: false });
     }
@@ -237,9 +238,8 @@ impl Server {
 
         // The server periodically asks its peers for the chunks of which it has found no copy. The
         // response to such a retry says nothing about the replacement.
-        let is_periodic_retry = self.is_corrupted(&chunk)
-            && self.snapshots.lost_chunk() != Some(chunk)
-            && !self.snapshots.has_requested(&SnapshotPart::Chunk(chunk));
+        let is_periodic_retry =
+            self.runs_without(chunk) && !self.snapshots.has_requested(&SnapshotPart::Chunk(chunk));
         if is_periodic_retry {
             return;
         }
@@ -263,14 +263,19 @@ impl Server {
     fn takes_incomplete_snapshot(&self, from: ServerId, chunk: ChunkId) -> bool {
         let is_source = self.snapshots.fetching.as_ref().is_some_and(|it| it.source == Some(from));
         let is_requested = self.snapshots.has_requested(&SnapshotPart::Chunk(chunk));
-        // If this server's own snapshot cannot be restored, a snapshot that lacks some other chunk
-        // is no worse.
-        let has_nothing_to_lose =
-            self.is_snapshot_unusable() && self.snapshots.lost_chunk() != Some(chunk);
+        // The peer's snapshot is no worse than this server's own if that lacks the chunk too, or
+        // cannot be restored because of some other chunk.
+        let has_nothing_to_lose = self.runs_without(chunk)
+            || (self.is_snapshot_unusable() && self.snapshots.lost_chunk() != Some(chunk));
         is_source
             && is_requested
             && !is_list(&chunk)
             && (self.suspended_entry().is_some() || has_nothing_to_lose)
+    }
+
+    /// Returns whether this chunk is corrupted, and no replacement is trying to get it back.
+    pub(super) fn runs_without(&self, chunk: ChunkId) -> bool {
+        self.is_corrupted(&chunk) && self.snapshots.lost_chunk() != Some(chunk)
     }
 
     /// Returns whether the server has no usable state, and all sources have failed for a block of
@@ -402,7 +407,7 @@ impl Server {
         if was_fetching_from_leader {
             // A repair has replaced the leader's snapshot with another that covers the same
             // entries, so the download starts over.
-            self.snapshots.offered(last_included);
+            self.snapshots.offered(last_included, self.repairs.corrupted_chunks());
             self.poll_storage(self.clock.now());
         } else if let Some(replacement) = &mut self.snapshots.replacement {
             replacement.failed_at.insert(from);
@@ -423,17 +428,20 @@ impl Server {
             return self.on_snapshot_denied(from, last_included);
         }
         if self.snapshots.is_fetching(from, last_included) {
-            return self.receive_replacement_part(SnapshotPart::List(page), list);
+            return self.receive_audited_part(SnapshotPart::List(page), list);
         }
         self.fetch_replacement(from, last_included);
         self.poll_storage(self.clock.now());
     }
 
-    /// Handles a part of the snapshot that is to replace the latest one.
-    pub(in super::super) fn receive_replacement_part(&mut self, part: SnapshotPart, bytes: &Bytes) {
+    /// Handles a part of a snapshot that has arrived in an `Audit` message.
+    pub(in super::super) fn receive_audited_part(&mut self, part: SnapshotPart, bytes: &Bytes) {
         let now = self.clock.now();
-        let Some(replacement) = &mut self.snapshots.replacement else { return };
-        replacement.active_at = now;
+        if let Some(replacement) = &mut self.snapshots.replacement {
+            replacement.active_at = now;
+        } else if !self.snapshots.has_requested(&part) {
+            return;
+        }
         self.receive_snapshot_part(part, bytes, now);
         self.poll_storage(now);
     }

@@ -47,19 +47,13 @@ impl Server {
             fetching.fetch.discard_others(&mut *self.storage);
         }
 
-        // Request further parts: directly from the peer for a replacement, and otherwise through
-        // the Raft core.
+        // Request further parts: directly from the peer for a replacement, and otherwise from the
+        // leader.
         let wanted_parts = fetching.fetch.next_requests(local_now, disk_keeps_up);
         if let Some(peer) = source {
             self.request_parts(peer, last_included.index, &wanted_parts);
         } else {
-            // A leader that has offered its snapshot expects a response, even if no part is wanted.
-            let leader_awaits_response = std::mem::take(&mut fetching.offered);
-            if leader_awaits_response || !wanted_parts.is_empty() {
-                let have = fetching.fetch.progress();
-                let input = Input::SnapshotFetching { last_included, want: &wanted_parts, have };
-                self.step_once(now, input, InputData::Nothing);
-            }
+            self.request_from_leader(wanted_parts, now);
         }
 
         // Finish only when all chunks are durable.
@@ -76,6 +70,31 @@ impl Server {
         // install the snapshot, so drop its chunks.
         if self.snapshots.fetching.is_some() {
             self.abort();
+        }
+    }
+
+    /// Requests parts of the leader's snapshot, most of them through the Raft core.
+    fn request_from_leader(&mut self, parts: Vec<SnapshotPart>, now: Time) {
+        let Some(fetching) = &mut self.snapshots.fetching else { return };
+        let last_included = fetching.fetch.last_included();
+        let have = fetching.fetch.progress();
+        let leader_awaits_response = std::mem::take(&mut fetching.offered);
+
+        // Ask directly for a chunk that this server can do without. If the leader lacks the chunk
+        // too, it then says so at once, and the download does not wait for the leader's own search.
+        let is_optional = |part: &SnapshotPart| match *part {
+            SnapshotPart::Chunk(chunk) => self.runs_without(chunk),
+            SnapshotPart::List(_) => false,
+        };
+        let (optional, want): (Vec<_>, Vec<_>) = parts.into_iter().partition(is_optional);
+        if let Some(leader) = self.node.leader() {
+            self.request_parts(leader, last_included.index, &optional);
+        }
+
+        // A leader that has offered its snapshot expects a response, even if no part is wanted.
+        if leader_awaits_response || !want.is_empty() {
+            let input = Input::SnapshotFetching { last_included, want: &want, have };
+            self.step_once(now, input, InputData::Nothing);
         }
     }
 
@@ -103,8 +122,10 @@ impl Server {
         if !is_requested || !self.tolerates_loss() || is_list(&chunk) {
             return;
         }
-        // Record the chunk as corrupted on this server too.
-        self.go_without(chunk);
+        // Record the chunk as corrupted on this server too, unless it was repaired meanwhile.
+        if self.storage.chunk(&chunk).is_none() {
+            self.go_without(chunk);
+        }
 
         let Some(fetching) = &mut self.snapshots.fetching else { return };
         for (write, size) in fetching.fetch.skip(chunk, &mut *self.storage) {

@@ -18,9 +18,9 @@ const LOOKAHEAD: usize = 1024;
 /// The chunks and lists of a snapshot that are known so far to be missing.
 #[derive(Default)]
 pub(super) struct Missing {
-    /// A chunk that counts as stored but cannot be read, and so must be downloaded anyway. Other
-    /// chunks may be gone as well, so if this is set, every list is downloaded and inspected.
-    lost: Option<ChunkId>,
+    /// The chunks that count as stored but cannot be read, and so must be downloaded anyway. Any
+    /// list may name one of them, so if there are any, every list is downloaded and inspected.
+    lost: BTreeSet<ChunkId>,
     /// The chunks that have not been requested yet, as a queue.
     chunks: VecDeque<ChunkId>,
     /// The lists that have not been requested yet, as a stack.
@@ -36,7 +36,7 @@ pub(super) struct Missing {
 }
 
 impl Missing {
-    pub(super) fn new(lost: Option<ChunkId>) -> Self {
+    pub(super) fn new(lost: BTreeSet<ChunkId>) -> Self {
         Self { lost, ..Self::default() }
     }
 
@@ -55,12 +55,13 @@ impl Missing {
     }
 
     /// Takes newly discovered chunks and lists, and marks those that the storage lacks as missing.
-    pub(super) fn add(&mut self, ids: BTreeSet<ChunkId>, storage: &dyn Storage) {
+    pub(super) fn add(&mut self, mut ids: BTreeSet<ChunkId>, storage: &dyn Storage) {
         self.seen += ids.len() as u64;
-        let lost = self.lost;
-        // After a loss, the lost chunk and all lists are requested even if the storage has them.
-        let is_suspect = |id: &ChunkId| lost.is_some_and(|lost| *id == lost || is_list(id));
-        self.want(ids.into_iter().filter(|id| is_suspect(id) || !storage.has_chunk(id)));
+        // After a loss, the lost chunks and all lists are requested even if the storage has them.
+        let has_losses = !self.lost.is_empty();
+        let is_suspect = |id: &ChunkId| self.lost.contains(id) || (has_losses && is_list(id));
+        ids.retain(|id| is_suspect(id) || !storage.has_chunk(id));
+        self.want(ids.into_iter());
     }
 
     /// Marks as missing those IDs that the storage has dropped since they were discovered.

@@ -114,10 +114,10 @@ pub(crate) struct SnapshotDownload {
 }
 
 impl SnapshotDownload {
-    /// Begins the download of the snapshot that ends at `last_included`. `lost` is a chunk that the
-    /// storage cannot read, and that must be downloaded even if it counts as stored.
-    pub(crate) fn new(last_included: Position, lost: Option<ChunkId>) -> Self {
-        let missing = Missing::new(lost);
+    /// Begins the download of the snapshot that ends at `last_included`. `lost` has the chunks
+    /// that the storage cannot read, and that must be requested even if they count as stored.
+    pub(crate) fn new(last_included: Position, lost: impl IntoIterator<Item = ChunkId>) -> Self {
+        let missing = Missing::new(lost.into_iter().collect());
         Self { last_included, missing, retry_after: MIN_RETRY_AFTER, ..Self::default() }
     }
 

@@ -150,12 +150,12 @@ fn chunks_that_are_dropped_during_a_download_are_requested_again() {
 }
 
 #[test]
-fn lost_chunk_is_found_in_a_list_that_is_stored() {
+fn lost_chunks_are_found_in_lists_that_are_stored() {
     let (all, chunks) = tree(0..100);
     let mut fetch = Follower::new(&all, DiskKind::Simulated);
     fetch.download(&all, &chunks, usize::MAX);
-    fetch.fetch = SnapshotDownload::new(all.meta.last_included, Some(chunk(42).0));
-    assert_eq!(fetch.download(&all, &chunks, usize::MAX), 11 + 1);
+    fetch.fetch = SnapshotDownload::new(all.meta.last_included, [chunk(42).0, chunk(77).0]);
+    assert_eq!(fetch.download(&all, &chunks, usize::MAX), 11 + 2);
 }
 
 #[test]
