@@ -206,6 +206,12 @@ impl Case {
         self.archive == Archive::Outdated && self.appends_natively()
     }
 
+    /// Returns whether a restart and a read are the first commands. A starting server has no state
+    /// yet, so it can repair a file from an outdated archive only after it has restored the rest.
+    pub(super) fn restarts_at_once(&self) -> bool {
+        self.archive == Archive::Outdated && !self.appends_at_once()
+    }
+
     /// Returns whether one server is cut off during the cure, and then catches up from a snapshot.
     /// It knows of the corruption, but never applies the entries that have the correct bytes.
     pub(super) fn one_misses_cure(&self) -> bool {

@@ -87,7 +87,7 @@ async fn run(parent: &Cluster, case: Case, rng: &mut Rng) -> Check {
 
     // Some cases have an extra step before the commands. One copies or uploads the victim again
     // before any snapshot has it. Another stops the server as soon as it has noticed the
-    // corruption. A third appends before anything has noticed it.
+    // corruption. Others append or restart before anything has noticed it.
     if case.moment == Moment::BeforeSnapshot {
         trial.build_on_recent_file(rng).await?;
         take_snapshots(cluster, rng).await;
@@ -97,6 +97,10 @@ async fn run(parent: &Cluster, case: Case, rng: &mut Rng) -> Check {
     }
     if case.appends_at_once() {
         trial.run(Command::Append, rng).await?;
+    }
+    if case.restarts_at_once() {
+        trial.run(Command::Restart, rng).await?;
+        trial.run(Command::Read, rng).await?;
     }
 
     // Run the commands in random order, so that any of them may be the first to meet the

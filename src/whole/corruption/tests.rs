@@ -101,9 +101,19 @@ fn a_stop_replaces_a_block_that_was_just_found_corrupted() {
 
 #[test]
 fn a_native_append_waits_for_a_repair_from_an_older_block() {
+    run_with_lost_block(Cure::Upload, Case::appends_at_once);
+}
+
+#[test]
+fn a_read_after_a_start_waits_for_a_repair_from_an_older_block() {
+    run_with_lost_block(Cure::Restore, Case::restarts_at_once);
+}
+
+/// Runs the wanted cases that lose a block of the snapshot, each with this cure.
+fn run_with_lost_block(cure: Cure, is_wanted: fn(&Case) -> bool) {
     let all = Case::all(&mut Rng::new(1)).into_iter();
-    let cases = all.map(|case| Case { cure: Cure::Upload, second: None, ..case });
-    let cases = Vec::from_iter(cases.filter(|it| it.appends_at_once() && it.loses_block()));
+    let cases = all.map(|case| Case { cure, second: None, ..case });
+    let cases = Vec::from_iter(cases.filter(|it| is_wanted(it) && it.loses_block()));
     assert!(!cases.is_empty());
 
     for (seed, case) in (0..).zip(cases) {

@@ -40,6 +40,13 @@ pub(super) struct ArchiveSearches {
     began: BTreeMap<ChunkId, Time>,
 }
 
+impl ArchiveSearches {
+    /// Returns whether the server has an archive.
+    pub(super) fn is_connected(&self) -> bool {
+        self.requests.is_some()
+    }
+}
+
 impl Server {
     /// Asks the archive to search for a chunk. Returns whether a response can be expected.
     pub(in crate::server) fn ask_archive(&mut self, chunk: ChunkId) -> bool {

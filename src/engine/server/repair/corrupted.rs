@@ -26,7 +26,7 @@ use bytes::Bytes;
 use jangada_net::Audit;
 use jangada_raft::{ChunkId, Time};
 
-use super::{LostChunk, RETRY_AFTER};
+use super::{LostChunk, MAX_LOST_CHUNKS, RETRY_AFTER};
 use crate::messages::SnapshotRequest;
 use crate::server::Server;
 
@@ -56,6 +56,8 @@ pub(super) struct CorruptedChunks {
     lost_at: Time,
     /// When the archive is searched again.
     next_archive_search: Time,
+    /// The blocks for which the running restore has used a stand-in.
+    stood_in_for: BTreeSet<ChunkId>,
     /// The chunk after which the next retry continues; `None` to start from the first.
     last_retried: Option<ChunkId>,
 }
@@ -83,7 +85,7 @@ impl CorruptedChunks {
         self.note_change();
     }
 
-    pub(super) fn remove(&mut self, chunk: &ChunkId) {
+    fn remove(&mut self, chunk: &ChunkId) {
         if self.ids.remove(chunk) {
             self.note_change();
         }
@@ -127,11 +129,35 @@ impl Server {
 
     /// Returns what a restore can use in place of a block of which no copy was found, if the
     /// corruption has hit only file contents.
-    pub(in crate::server) fn stand_in_for(&self, chunk: ChunkId) -> Option<Bytes> {
-        if self.is_corrupted(&chunk) {
-            (self.repairs.stand_in)(&*self.storage, chunk)
-        } else {
-            None
+    pub(in crate::server) fn stand_in_for(&mut self, chunk: ChunkId) -> Option<Bytes> {
+        let corrupted = self.repairs.corrupted.as_mut().filter(|it| it.ids.contains(&chunk))?;
+        let stand_in = (self.repairs.stand_in)(&*self.storage, chunk)?;
+        corrupted.stood_in_for.insert(chunk);
+        Some(stand_in)
+    }
+
+    /// Searches again for the blocks that a restore has done without. The archive may have their
+    /// files in older blocks, but it needs the restored state to tell which files are unreadable.
+    pub(in crate::server) fn search_again_after_restore(&mut self) {
+        let Some(corrupted) = &mut self.repairs.corrupted else { return };
+        let blocks = std::mem::take(&mut corrupted.stood_in_for);
+        if !self.repairs.archive.is_connected() {
+            return;
+        }
+
+        // The periodic searches of the archive take care of the blocks beyond the limit.
+        for block in blocks.into_iter().take(MAX_LOST_CHUNKS) {
+            // Reads wait for the search only if the block no longer counts as corrupted.
+            self.forget_corruption(block);
+            self.repair(block);
+        }
+    }
+
+    /// Stops counting a chunk as corrupted, and tells the file store to read it again.
+    pub(super) fn forget_corruption(&mut self, chunk: ChunkId) {
+        if let Some(corrupted) = &mut self.repairs.corrupted {
+            corrupted.remove(&chunk);
+            self.machine.do_send(SnapshotRequest::Retry(chunk));
         }
     }
 

@@ -613,11 +613,7 @@ impl Server {
     /// Ends the search for a chunk that can be read, and continues whatever has waited for it.
     fn note_readable(&mut self, chunk: ChunkId) {
         self.repairs.lost.remove(&chunk);
-        if let Some(corrupted) = &mut self.repairs.corrupted {
-            // Tell the file store that it can read the chunk again.
-            corrupted.remove(&chunk);
-            self.machine.do_send(SnapshotRequest::Retry(chunk));
-        }
+        self.forget_corruption(chunk);
         self.restore_if_repaired();
     }
 

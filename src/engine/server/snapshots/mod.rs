@@ -436,6 +436,7 @@ impl Server {
                 let is_same = |snapshot: &mut Snapshot| snapshot.meta.last_included.index == index;
                 let is_restore_complete = self.snapshots.restoring.take_if(is_same).is_some();
                 if is_restore_complete {
+                    self.search_again_after_restore();
                     self.apply_committed();
                 }
             }
