@@ -77,6 +77,7 @@ check_whole() {
     as_test "the server of a stale backup loses its data directory" "${sim[@]}" --seeds 96305658 || failed=1
     as_test "a replacement skips the upload that repairs a chunk" "${sim[@]}" --seeds 112000120 || failed=1
     as_test "a server starts with a block that is not archived" "${sim[@]}" --seeds 113001467 --steps 12 || failed=1
+    as_test "a snapshot repairs a chunk on one server" "${sim[@]}" --seeds 113004587 --steps 20 || failed=1
     as_test "seeds of $day" "${sim[@]}" --seeds "${day}0000..${day}0040" || failed=1
     return "$failed"
 }

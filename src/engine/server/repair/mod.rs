@@ -603,8 +603,11 @@ impl Server {
     }
 
     /// Ends the search for a chunk that was just written from the state machine's memory.
-    pub(super) fn note_rewritten(&mut self, chunk: ChunkId) {
+    pub(super) fn note_rewritten(&mut self, chunk: ChunkId, bytes: Bytes) {
         if self.is_corrupted(&chunk) || self.repairs.lost.contains_key(&chunk) {
+            // A new write may build on the chunk from now on. The peers must then be able to read
+            // it too, but their next snapshots may be far off.
+            self.broadcast_audit(&Audit::Chunk(bytes));
             self.schedule_log_cleanup(self.clock.now());
             self.note_readable(chunk);
         }

@@ -256,10 +256,11 @@ impl Server {
             if let Some(bytes) = bytes {
                 let size = bytes.len();
                 self.snapshots.state_bytes += size as u64;
-                self.snapshots.unsynced.put(self.storage.put_chunk(id, bytes), size, now);
+                let write = self.storage.put_chunk(id, bytes.clone());
+                self.snapshots.unsynced.put(write, size, now);
                 self.needs_sync = true;
                 // If the disk had lost this chunk, the write has repaired it.
-                self.note_rewritten(id);
+                self.note_rewritten(id, bytes);
             } else if !self.storage.has_chunk(&id) {
                 self.abandon_snapshot(id);
             }
