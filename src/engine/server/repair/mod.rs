@@ -54,7 +54,6 @@ use jangada_storage::internal::{is_list, list_id};
 
 use super::snapshots::download::BUSY_TIMEOUT;
 use super::{InputData, Server};
-use crate::messages::SnapshotRequest;
 use crate::observe::event::EventKind;
 use crate::observe::record::RecorderExt;
 use crate::seam::StandIn;
