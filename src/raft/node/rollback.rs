@@ -4,7 +4,7 @@
 //! The follower cannot notice the rollback, and continues as if nothing had happened. The leader
 //! notices it when the follower rejects an entry that it has already acknowledged in this term. An
 //! intact follower never does that, because within a term it never replaces entries that agree with
-//! the leader's.
+//! the leader's. A follower that gets a snapshot rejects nothing, so its rollback goes unnoticed.
 //!
 //! Replies can be delayed, so the rejection is proof only if it is newer than the acknowledgement.
 //! An older one may be from before the follower had the entry, or from before a loss of its disk.

@@ -98,12 +98,13 @@ pub(crate) async fn lose_disk_early(main: &Cluster, rng: &mut Rng) -> Check {
     finish(cluster, rng).await
 }
 
-/// Starts a follower from an older copy of its disk. `doctor` must report that.
+/// Starts a follower from an older copy of its disk. `doctor` must report that, unless the follower
+/// needs a snapshot.
 pub(crate) async fn roll_back_disk(main: &Cluster, rng: &mut Rng) -> Check {
     let cluster = &new_cluster(main, 3, rng)?;
     heal(cluster, rng).await?;
     cluster.healed.set(false);
-    let (_, [follower, _]) = leader_and_followers(cluster, rng);
+    let (leader, [follower, _]) = leader_and_followers(cluster, rng);
     let copy = copy_drive(&follower, rng).await;
 
     // Let the follower acknowledge entries that the copy lacks.
@@ -111,6 +112,7 @@ pub(crate) async fn roll_back_disk(main: &Cluster, rng: &mut Rng) -> Check {
     while cluster.history.committed() == committed {
         users::http::client_user(cluster, rng).await?;
     }
+    let acknowledged = cluster.history.committed();
     catch_up(cluster, &follower).await?;
 
     let user_rng = &mut rng.fork();
@@ -124,7 +126,14 @@ pub(crate) async fn roll_back_disk(main: &Cluster, rng: &mut Rng) -> Check {
     };
     tokio::try_join!(biased; roll_back, users::http::client_user(cluster, user_rng))?;
 
-    expect_finding(cluster, "disk_rolled_back", rng).await?;
+    // The leader notices the rollback when the follower rejects its next entry. If the leader has
+    // compacted that entry, it sends a snapshot instead, which nothing rejects.
+    catch_up(cluster, &follower).await?;
+    let seen = eventually("heals", async || status(cluster, &leader).await).await?;
+    if seen.log_base_index <= acknowledged {
+        expect_finding(cluster, "disk_rolled_back", rng).await?;
+        cluster.count("rollbacks reported");
+    }
     finish(cluster, rng).await
 }
 
