@@ -78,6 +78,7 @@ check_whole() {
     as_test "a replacement skips the upload that repairs a chunk" "${sim[@]}" --seeds 112000120 || failed=1
     as_test "a server starts with a block that is not archived" "${sim[@]}" --seeds 113001467 --steps 12 || failed=1
     as_test "a snapshot repairs a chunk on one server" "${sim[@]}" --seeds 113004587 --steps 20 || failed=1
+    as_test "a delayed attempt follows a lost grant of a lock" "${sim[@]}" --seeds 113101229 || failed=1
     as_test "seeds of $day" "${sim[@]}" --seeds "${day}0000..${day}0040" || failed=1
     return "$failed"
 }

@@ -143,15 +143,19 @@ impl Client {
         let target = with_query(&target(name)?, &[ttl_parameter, replace_parameter]);
 
         // A long wait takes several requests, because proxies time out. The lock is also requested
-        // again if it has expired before the client could confirm it.
+        // again if it has expired before the client could confirm it. That request keeps the
+        // idempotency key: an attempt that is delayed in the network takes an expired lock again,
+        // unless a refusal has been saved under its own key.
         let client = self.for_locks();
         let began = Instant::now();
+        let mut key = self.new_key();
         let mut was_answered = false;
+        let mut was_granted = false;
         loop {
             let sent = Instant::now();
             let left = wait.saturating_sub(began.elapsed());
-            let mut request =
-                Request::keyed(Method::PUT, &target).text(value).continuing(was_answered);
+            let request = Request::keyed(Method::PUT, &target).with_key(&key);
+            let mut request = request.text(value).continuing(was_answered);
             // A client from `if_lock` acquires this lock only while it holds that other lock.
             if let Some(fence) = self.fence {
                 request = request.if_lock(fence);
@@ -160,12 +164,17 @@ impl Client {
                 // The lock was granted. Check that it has not expired since.
                 Ok(Holder { token, .. }) => {
                     let confirmed = client.confirm_tenure(token, ttl, sent).await;
-                    if let Some(tenure) = confirmed.map_err(outage_as_unknown)? {
+                    if let Some(tenure) = confirmed.map_err(after_grant)? {
                         return Ok(Lock::new(client, name, token, tenure));
                     }
+                    was_granted = true;
                 }
                 // This request's wait has ended, but the caller's has not.
-                Err(error) if error.code() == "lock_held" && left > LONG_POLL => {}
+                Err(error) if error.code() == "lock_held" && left > LONG_POLL => {
+                    key.advance();
+                    was_granted = false;
+                }
+                Err(error) if was_granted => return Err(after_grant(error)),
                 Err(error) => return Err(error),
             }
 
@@ -219,11 +228,14 @@ impl Client {
     }
 }
 
-/// Converts an outage after a lock was granted into `Error::Unknown`. Other outage errors promise
-/// that nothing was changed, which would be false here.
-fn outage_as_unknown(error: Error) -> Error {
-    let promises_no_change = error.is_outage() && !matches!(error, Error::Unknown(_));
-    error.or_unknown(promises_no_change)
+/// Converts an error after a lock was granted into `Error::Unknown`, because the caller may hold the
+/// lock, or a delayed attempt may take it again. Only a final refusal rules that out.
+fn after_grant(error: Error) -> Error {
+    match &error {
+        Error::Unknown(_) => error,
+        Error::Refused(refusal) if refusal.is_final() => error,
+        _ => Error::Unknown(error.to_string()),
+    }
 }
 
 /// Returns the request path for a lock. Fails if the name is invalid.

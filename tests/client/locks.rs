@@ -1,11 +1,13 @@
 //! These tests cover elections, presence and fenced changes, and the guards behind them.
 
 use std::io::Write;
+use std::net::TcpStream;
 use std::os::unix::process::ExitStatusExt;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use jangada::actors::Loss;
-use jangada::client::{Backup, Client, Options, run};
+use jangada::client::{Backup, Client, Error, Options, run};
 
 use crate::fake_servers::{answer_of, lossy, refuse, server, stream};
 use crate::helpers::{all_endpoints, http};
@@ -272,7 +274,63 @@ fn a_lock_that_was_granted_but_cannot_be_confirmed_has_an_unknown_outcome() {
     let timeout = 3 * ttl;
     let client = Client::new(Options { endpoints, timeout, ..Options::default() }).unwrap();
     let error = run(client.lock("a", "", ttl, Duration::ZERO)).unwrap_err();
-    assert!(matches!(error, jangada::client::Error::Unknown(_)), "{error:?}");
+    assert!(matches!(error, Error::Unknown(_)), "{error:?}");
+}
+
+/// Calls `lock` through a proxy. The first request is granted, but another holder has replaced the
+/// lock by the time the grant arrives. `answer_again` answers the request that follows.
+///
+/// Returns the call's error, and the bytes of the first request.
+fn lose_a_grant(
+    cluster: &Cluster,
+    answer_again: impl Fn(&mut TcpStream, &[u8]) + Send + 'static,
+) -> (Error, Vec<u8>) {
+    let ttl = Duration::from_secs(1);
+    let real = http(cluster, cluster.leader());
+    let first_request = Arc::new(OnceLock::new());
+    let recorded = Arc::clone(&first_request);
+    let proxy = server(move |client, request| {
+        let is_acquisition = request.starts_with(b"PUT");
+        if is_acquisition && recorded.set(request.to_vec()).is_err() {
+            return answer_again(client, request);
+        }
+        let answer = answer_of(&real, request);
+        if is_acquisition {
+            let replacement = "PUT /v1/locks/a?replace=true&ttl=1h HTTP/1.1\r\nHost: localhost\r\n";
+            answer_of(&real, format!("{replacement}Content-Length: 0\r\n\r\n").as_bytes());
+            // A grant that comes so late has to be confirmed by a renewal.
+            std::thread::sleep(ttl / 2);
+        }
+        let _ = client.write_all(&answer);
+    });
+
+    let endpoints = vec![proxy.parse().unwrap()];
+    let client = Client::new(Options { endpoints, ..Options::default() }).unwrap();
+    let error = run(client.lock("a", "late", ttl, Duration::ZERO)).unwrap_err();
+    (error, first_request.get().unwrap().clone())
+}
+
+#[test]
+fn a_delayed_attempt_takes_no_lock_after_its_caller_was_refused() {
+    let cluster = Cluster::insecure(1);
+    let real = http(&cluster, cluster.leader());
+    let behind = real.clone();
+    let (error, first_request) = lose_a_grant(&cluster, move |client, request| {
+        let _ = client.write_all(&answer_of(&behind, request));
+    });
+    assert_eq!(error.code(), "lock_held");
+
+    let deleted = answer_of(&real, b"DELETE /v1/files/a HTTP/1.1\r\nHost: localhost\r\n\r\n");
+    assert!(deleted.starts_with(b"HTTP/1.1 2"));
+    let delayed = String::from_utf8(answer_of(&real, &first_request)).unwrap();
+    assert!(delayed.contains("lock_held"), "{delayed}");
+}
+
+#[test]
+fn a_refusal_that_is_not_saved_leaves_a_lost_grant_in_doubt() {
+    let cluster = Cluster::insecure(1);
+    let (error, _) = lose_a_grant(&cluster, |client, _| refuse(client, 507, "store_full"));
+    assert!(matches!(error, Error::Unknown(_)), "{error:?}");
 }
 
 #[test]

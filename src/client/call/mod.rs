@@ -19,6 +19,7 @@
 pub(crate) mod answer;
 mod bootstrap_id;
 mod directory;
+mod keys;
 pub(crate) mod request;
 mod retry;
 
@@ -34,7 +35,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use easy_ext::ext;
 use http::header::{ACCEPT_ENCODING, AUTHORIZATION, CONTENT_LENGTH, EXPECT, HOST, USER_AGENT};
-use http::{HeaderName, HeaderValue, Method, Response};
+use http::{HeaderValue, Method, Response};
 use jangada_files::LockToken;
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
@@ -45,6 +46,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use uuid::Uuid;
 
 use self::directory::Directory;
+use self::keys::{Key, KeyPool};
 use super::api::{RESTORE, SERVERS};
 use super::concurrent::locked;
 use super::endpoint::Endpoint;
@@ -134,13 +136,7 @@ struct Shared {
     lock_pool: Arc<Pool>,
     /// Limits the number of held locks that are watched for their loss, to `WATCHED_LOCKS`.
     watched_locks: Semaphore,
-    /// The pool of UUIDs for idempotency keys that no request is using, each with the last sequence
-    /// number that it used. A key has the form `UUID:NUMBER`.
-    ///
-    /// Concurrent changes use different UUIDs, because the cluster remembers only the last 128
-    /// numbers of each UUID. With a shared UUID, many quick changes could evict the number of a
-    /// slow change that still needs to be retried.
-    keys: Mutex<Vec<(Uuid, u64)>>,
+    keys: KeyPool,
     /// The source of the jitter in the backoff between retries.
     rng: Mutex<ChaCha8Rng>,
 }
@@ -234,7 +230,7 @@ impl Client {
             authorization: token.as_deref().map(connector::bearer).transpose()?,
             lock_pool: Pool::new(connector, LOCK_CONNECTIONS),
             watched_locks: Semaphore::new(WATCHED_LOCKS),
-            keys: Mutex::default(),
+            keys: KeyPool::default(),
             rng: Mutex::new(ChaCha8Rng::seed_from_u64(environment.new_uuid().as_u64_pair().1)),
             environment,
         });
@@ -355,30 +351,21 @@ impl Client {
 
     /// Sends a request, and retries it until it succeeds, fails permanently, or times out.
     pub(super) async fn call(&self, mut request: Request) -> Result<Answer, Error> {
-        // All attempts share one idempotency key: an idle UUID with its next number, or a new UUID.
-        let key = if request.idempotency == Idempotency::Keyed {
-            let idle = locked(&self.shared.keys).pop();
-            match idle {
-                Some((uuid, last)) => Some((uuid, last + 1)),
-                None => Some((self.shared.environment.new_uuid(), 1)),
-            }
-        } else {
-            None
-        };
-        if let Some((uuid, number)) = key {
-            let key = format!("{uuid}:{number}");
-            request.headers.push((HeaderName::from_static("idempotency-key"), key));
+        // All attempts share one idempotency key, which stays in use until the last one has ended.
+        let key = request.lacks_key().then(|| self.new_key());
+        if let Some(key) = &key {
+            request = request.with_key(key);
         }
 
         let mut guard = self.track(request);
         let outcome = self.call_with_retries(&guard.pending).await;
         guard.is_finished = true;
-
-        // Return the UUID to the pool, so that a later change can use its next number.
-        if let Some(key) = key {
-            locked(&self.shared.keys).push(key);
-        }
         outcome
+    }
+
+    /// Returns an idempotency key that no request has had.
+    pub(super) fn new_key(&self) -> Key<'_> {
+        self.shared.keys.take(|| self.shared.environment.new_uuid())
     }
 
     /// Tries the servers in turn, until one succeeds or another attempt would be useless.

@@ -12,6 +12,7 @@ use jangada_engine::Consistency;
 use jangada_files::LockToken;
 use tokio::time::Instant;
 
+use super::keys::Key;
 use crate::api::{IF_LOCK, Version, encode, etag, without_verbatim};
 use crate::concurrent::locked;
 use crate::content::Content;
@@ -78,6 +79,7 @@ pub(crate) enum Idempotency {
     Unkeyed,
 }
 
+const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 /// The size in bytes above which a content is sent with `Expect: 100-continue`.
 const LARGE_BODY: u64 = 1 << 20;
 
@@ -146,6 +148,18 @@ impl Request {
     pub(crate) fn waiting(self, wait: Duration) -> Self {
         let waits_until = if wait.is_zero() { None } else { Some(Instant::now() + wait) };
         Self { waits_until, ..self }
+    }
+
+    /// Sets the idempotency key. The cluster takes requests with the same key for attempts at one
+    /// change.
+    pub(crate) fn with_key(self, key: &Key<'_>) -> Self {
+        self.header(IDEMPOTENCY_KEY, key.to_string())
+    }
+
+    /// Returns whether the request needs an idempotency key, and has none yet.
+    pub(super) fn lacks_key(&self) -> bool {
+        let has_key = self.headers.iter().any(|(name, _)| *name == IDEMPOTENCY_KEY);
+        self.idempotency == Idempotency::Keyed && !has_key
     }
 
     pub(crate) fn if_lock(self, token: LockToken) -> Self {
