@@ -178,6 +178,17 @@ fn scrubbing_finds_corruption_that_nobody_reads() {
 /// differently, so it may need a whole snapshot of one of them.
 #[test]
 fn server_with_corrupted_records_starts() {
+    starts_with_corrupted_small_file(true, "\nfiles lost with their names: ");
+}
+
+#[test]
+fn server_with_corrupted_content_in_a_record_starts() {
+    starts_with_corrupted_small_file(false, "\ndamaged: small\n");
+}
+
+/// Corrupts the content of a small file on a follower, and perhaps its name. A salvage of that
+/// follower must print `report`, and the follower itself must repair the file when it starts.
+fn starts_with_corrupted_small_file(is_name_hit: bool, report: &str) {
     let mut cluster = loaded(0, OFTEN);
     let small = &content(MANY)[..1000];
     with_runtime(async {
@@ -187,19 +198,26 @@ fn server_with_corrupted_records_starts() {
     let victim = cluster.leader() % 3 + 1;
     until_first_segment_is_retained(&cluster, victim);
     cluster.kill(victim);
+
     // So small a file is stored with its record.
     let mut copies = 0;
     while let Some((pack, at)) = try_find(&cluster, victim, "pack", MANY) {
         rot(&pack, at);
+        if is_name_hit {
+            let before = &fs::read(&pack).expect("a pack")[..at];
+            rot(&pack, before.windows(5).rposition(|it| it == b"small").expect("the name"));
+        }
         copies += 1;
     }
     assert!(copies > 0);
-    // Without other servers, it could not start. One made from it does without these records.
+
+    // A server that is salvaged from this one has no peers, and so loses what was hit.
     let old = cluster.data(victim);
     let new = cluster.path("new");
     let [old, new] = [&old, &new].map(|path| path.to_str().expect("a path"));
     let (code, output, error) = run(&["salvage", old, new]);
-    assert!(code == 0 && output.contains("\nfiles lost with their names: "), "{output}{error}");
+    assert!(code == 0 && output.contains(report), "{output}{error}");
+
     cluster.serve(victim, &[]);
     let path = "/v1/files/small?consistency=stale";
     until("it has the file", || {
