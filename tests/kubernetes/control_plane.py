@@ -8,6 +8,7 @@ import secrets
 import ssl
 import subprocess
 import threading
+import time
 from pathlib import Path
 from typing import Any
 
@@ -70,8 +71,10 @@ class ControlPlane:
         """A path that does not begin with a slash is one of the core API in the namespace."""
         if not path.startswith("/"):
             path = f"/api/v1/namespaces/{NAMESPACE}/{path}"
-        if not hasattr(self.local, "connection"):
+        # The API server closes a connection that has been idle for 90 seconds.
+        if not hasattr(self.local, "connection") or time.monotonic() - self.local.used_at > 60:
             self.local.connection = http.client.HTTPSConnection("127.0.0.1", PORT, context=self.tls)
+        self.local.used_at = time.monotonic()
         kind = "application/strategic-merge-patch+json" if method == "PATCH" else "application/json"
         headers = {"Authorization": f"Bearer {self.token}", "Content-Type": kind}
         try:
