@@ -47,7 +47,7 @@ pub struct EntryMeta {
 /// A batch of consecutive entries. Cloning or slicing it copies no entry, because it only refers to
 /// reference-counted blocks. The leader's batch, the messages that carry it, and all logs in the
 /// same process that store it share these blocks.
-#[derive(Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Default)]
 pub struct Entries {
     slices: SmallVec<[Slice; 1]>,
 }
@@ -103,14 +103,6 @@ impl Slice {
         Slice { block: self.block.clone(), from, to }
     }
 }
-
-impl PartialEq for Slice {
-    fn eq(&self, other: &Self) -> bool {
-        self.entries() == other.entries()
-    }
-}
-
-impl Eq for Slice {}
 
 impl Entries {
     /// The number of entries.
@@ -168,6 +160,15 @@ impl Entries {
     }
 }
 
+/// Two batches are equal if they have the same entries, however those are divided into blocks.
+impl PartialEq for Entries {
+    fn eq(&self, other: &Self) -> bool {
+        self.iter().eq(other.iter())
+    }
+}
+
+impl Eq for Entries {}
+
 impl From<Vec<Entry>> for Entries {
     fn from(entries: Vec<Entry>) -> Self {
         entries.into_iter().collect()
@@ -189,5 +190,57 @@ impl FromIterator<Entry> for Entries {
 impl fmt::Debug for Entries {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_list().entries(self.iter()).finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns an entry whose command has this many bytes.
+    fn entry(bytes: usize) -> Entry {
+        Entry { term: Term(1), payload: Payload::Command(vec![0; bytes].into()) }
+    }
+
+    fn assert_holds(batch: &Entries, expected: &[Entry]) {
+        assert_eq!(batch.iter().cloned().collect::<Vec<_>>(), expected);
+        assert_eq!(batch.len(), expected.len());
+        assert_eq!(batch.is_empty(), expected.is_empty());
+        assert_eq!(batch.last(), expected.last());
+        assert_eq!(batch.bytes(), expected.iter().map(Entry::bytes).sum());
+        assert_eq!(format!("{batch:?}"), format!("{expected:?}"));
+    }
+
+    #[test]
+    fn only_commands_have_a_size() {
+        assert_eq!(entry(7).meta(), EntryMeta::new(Term(1), 7));
+        assert_eq!(Entry { term: Term(1), payload: Payload::NoOp }.bytes(), 0);
+    }
+
+    #[test]
+    fn every_slice_of_a_batch_of_several_blocks_has_its_entries() {
+        let all: Vec<Entry> = (1..=9).map(entry).collect();
+        let mut batch = Entries::default();
+        for block in all.chunks(3) {
+            batch.extend(block.to_vec().into());
+        }
+
+        // The outer slice begins and ends within a block.
+        let outer = batch.slice(1, 8);
+        let expected = &all[1..8];
+        for start in 0..=expected.len() {
+            for end in start..=expected.len() {
+                assert_holds(&outer.slice(start, end), &expected[start..end]);
+            }
+            assert_holds(&outer.slice(start, 100), &expected[start..]);
+        }
+    }
+
+    #[test]
+    fn equality_does_not_depend_on_the_blocks() {
+        let mut joined = Entries::from(vec![entry(1)]);
+        joined.extend(vec![entry(2)].into());
+        assert_eq!(joined, vec![entry(1), entry(2)].into());
+        assert_ne!(joined, vec![entry(1), entry(3)].into());
     }
 }
