@@ -230,10 +230,10 @@ impl Configuration {
 
 /// Methods of [`Configuration`] for the other crates of the workspace. Not part of the public API.
 #[ext(ConfigurationExt)]
-pub impl Configuration {
+impl Configuration {
     /// Creates a configuration from the fields that a server reports. `target` lists the future
     /// voters during a membership change, and is empty otherwise.
-    fn with_target(
+    pub fn with_target(
         voters: impl IntoIterator<Item = ServerId>,
         learners: impl IntoIterator<Item = ServerId>,
         target: impl IntoIterator<Item = ServerId>,
@@ -251,13 +251,13 @@ pub impl Configuration {
     }
 
     /// All servers that vote once the change in progress is complete.
-    fn future_voters(&self) -> &[ServerId] {
+    pub fn future_voters(&self) -> &[ServerId] {
         if self.target.is_empty() { &self.voters } else { &self.target }
     }
 
     /// Renames the members. The explorer (jangada's model checker) uses this to find states that
     /// differ only in the names of servers.
-    fn renamed(&self, name: impl Fn(ServerId) -> ServerId) -> Self {
+    pub fn renamed(&self, name: impl Fn(ServerId) -> ServerId) -> Self {
         let rename_all = |servers: &[ServerId]| sorted(servers.iter().map(|server| name(*server)));
         let rename_priority = |(server, priority): &(ServerId, u8)| (name(*server), *priority);
         let mut priorities: Vec<_> = self.priorities.iter().map(rename_priority).collect();
@@ -272,7 +272,7 @@ pub impl Configuration {
     }
 
     /// Parses the format that `Display` writes, such as `voters S1 S2 learners S3`.
-    fn parse(text: &str) -> Option<Configuration> {
+    pub fn parse(text: &str) -> Option<Configuration> {
         let mut parsed = Self::default();
         // The latest word that is not a server ID. It names the list to which the next IDs belong.
         let mut keyword = "";
@@ -413,5 +413,40 @@ mod tests {
     fn empty_configuration_has_no_quorum() {
         let nobody = Configuration::new([]);
         assert!(!nobody.reached_by_quorum(|_| true));
+    }
+
+    fn parse(text: &str) -> Configuration {
+        Configuration::parse(text).unwrap()
+    }
+
+    #[test]
+    fn parse_reads_what_display_writes() {
+        let text = "voters S1 S2 from S2 S3 learners S4 to S1 S4 priority S2 0";
+        let configuration = parse(text);
+        assert_eq!(configuration.to_string(), text);
+        assert_eq!(configuration.outgoing(), [ServerId(2), ServerId(3)]);
+        assert_eq!(Configuration::parse("members S1"), None);
+    }
+
+    #[test]
+    fn reported_default_priorities_are_not_stored() {
+        let priorities = [(ServerId(1), DEFAULT_PRIORITY), (ServerId(2), 7)];
+        let reported =
+            Configuration::with_target(servers(2), [ServerId(3)], servers(3), priorities);
+        assert_eq!(reported, parse("voters S1 S2 learners S3 to S1 S2 S3 priority S2 7"));
+    }
+
+    #[test]
+    fn renamed_members_are_sorted_again() {
+        let original = parse("voters S1 S2 from S3 learners S4 to S1 priority S1 0 priority S2 5");
+        let reversed = parse("voters S3 S4 from S2 learners S1 to S4 priority S3 5 priority S4 0");
+        assert_eq!(original.renamed(|server| ServerId(5 - server.0)), reversed);
+    }
+
+    #[test]
+    fn removing_a_learner_keeps_the_other_learners() {
+        let before = parse("voters S1 learners S2 S3");
+        let after = before.with_change(&Change::Remove(ServerId(2)), |_| true);
+        assert_eq!(after, Ok(parse("voters S1 learners S3")));
     }
 }

@@ -63,14 +63,14 @@ impl ServerId {
 
 /// Methods of [`ServerId`] for the other crates of the workspace. Not part of the public API.
 #[ext(ServerIdExt)]
-pub impl ServerId {
+impl ServerId {
     /// Parses the format that `Display` writes, such as `S1`.
-    fn parse(text: &str) -> Option<ServerId> {
+    pub fn parse(text: &str) -> Option<ServerId> {
         text.strip_prefix('S')?.parse().ok().map(Self)
     }
 
     /// Formats IDs as in `S1, S2`.
-    fn comma_separated<'a>(servers: impl IntoIterator<Item = &'a ServerId>) -> String {
+    pub fn comma_separated<'a>(servers: impl IntoIterator<Item = &'a ServerId>) -> String {
         servers.into_iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
     }
 }
@@ -192,5 +192,21 @@ impl fmt::Display for Position {
 impl fmt::Display for Round {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn server_ids_range_from_1_to_99() {
+        let ids = [0, 1, 99, 100].map(ServerId::from_number);
+        assert_eq!(ids, [None, Some(ServerId(1)), Some(ServerId(99)), None]);
+    }
+
+    #[test]
+    fn a_time_is_truncated_to_milliseconds() {
+        assert_eq!(Time::from_nanos(12_045_999_999).to_string(), "12.045");
     }
 }

@@ -251,12 +251,9 @@ impl Log {
         }
     }
 
-    /// Appends commands of these sizes in bytes, created in `term`.
-    pub(crate) fn append_commands(&mut self, term: Term, sizes: &[u32]) {
-        let last = self.last();
-        if term != last.term && !sizes.is_empty() {
-            self.begin_run(Position::new(term, last.index.next()));
-        }
+    /// Appends a leader's commands of these sizes in bytes. They have the term of the last entry,
+    /// because a leader begins its term with a no-op.
+    pub(crate) fn append_commands(&mut self, sizes: &[u32]) {
         self.append_sizes(sizes.iter().copied());
     }
 
@@ -432,7 +429,7 @@ mod tests {
             SnapshotMeta { last_included: at(1, 3), configuration: of(9), configured_at };
         let mut log = Log::new(at(0, 0), &snapshot);
         log.append(&[entry(1), entry(9), EntryMeta::new(Term(1), 5)]);
-        assert_eq!((log.configured_at(), &**log.configuration()), (Index(2), &of(9)));
+        assert_eq!(log.configurations(), [(Index(2), Arc::new(of(9)))]);
         log.append(&[entry(4), entry(5)]);
         assert_eq!(**log.configuration(), of(5));
         assert_eq!(*log.configuration_at(Index(4)).1, of(4));
@@ -442,5 +439,62 @@ mod tests {
         assert_eq!(**log.configuration(), of(4), "the entry is gone, what it said is not");
         log.truncate(Index(5));
         assert_eq!(**log.configuration(), of(4));
+    }
+
+    /// Returns a log with two terms, and with configurations at the indexes 0, 2 and 4.
+    fn log_with_configurations() -> Log {
+        let mut log = empty();
+        for term in [Term(1), Term(2)] {
+            let configuration = Some(Arc::default());
+            log.append(&[EntryMeta::new(term, 10), EntryMeta { term, bytes: 3, configuration }]);
+        }
+        log
+    }
+
+    #[test]
+    fn compaction_keeps_the_configurations_that_may_still_apply() {
+        for (to, expected) in [(1, &[0, 2, 4][..]), (2, &[2, 4]), (3, &[2, 4]), (4, &[4])] {
+            let mut log = log_with_configurations();
+            log.compact(Index(to));
+            let kept: Vec<u64> = log.configurations().iter().map(|(at, _)| at.0).collect();
+            assert_eq!(kept, expected, "compacted up to {to}");
+        }
+    }
+
+    #[test]
+    fn serialization_keeps_a_log_wherever_it_was_compacted() {
+        for to in 0..=4 {
+            let mut log = log_with_configurations();
+            log.compact(Index(to));
+            assert_eq!(Log::try_from(SerializedLog::from(log.clone())), Ok(log));
+        }
+    }
+
+    /// Returns whether a serialized log of four entries is accepted after this change.
+    fn is_accepted(change: impl FnOnce(&mut SerializedLog)) -> bool {
+        let mut serialized = SerializedLog::from(log_with_configurations());
+        change(&mut serialized);
+        Log::try_from(serialized).is_ok()
+    }
+
+    #[test]
+    fn serialized_terms_and_configurations_must_ascend() {
+        assert!(!is_accepted(|log| log.runs.clear()));
+        assert!(!is_accepted(|log| log.runs = vec![at(1, 0), at(1, 1)]));
+        assert!(!is_accepted(|log| log.runs = vec![at(1, 0), at(2, 0)]));
+        assert!(!is_accepted(|log| log.configurations.clear()));
+        assert!(!is_accepted(|log| log.configurations[1].0 = Index(4)));
+    }
+
+    #[test]
+    fn serialized_numbers_must_be_in_range() {
+        assert!(is_accepted(|log| log.runs = vec![at(0, 0), at(1, 4)]));
+        assert!(!is_accepted(|log| log.runs = vec![at(0, 0), at(1, 5)]));
+
+        let limit = u64::MAX / 2;
+        assert!(is_accepted(|log| log.runs = vec![at(1, limit - 4)]));
+        assert!(!is_accepted(|log| log.runs = vec![at(1, limit - 3)]));
+        assert!(is_accepted(|log| log.bytes_before = limit));
+        assert!(!is_accepted(|log| log.bytes_before = limit + 1));
     }
 }

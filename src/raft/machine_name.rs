@@ -80,15 +80,15 @@ impl MachineName {
 
 /// Methods of [`MachineName`] for the other crates of the workspace. Not part of the public API.
 #[ext(MachineNameExt)]
-pub impl MachineName {
+impl MachineName {
     /// Returns whether a peer that gives the name `other` may be running this state machine. A peer
     /// of release 0.1.0 gives no name (`None`), and can only be running `files` or `unnamed`.
-    fn admits(&self, other: Option<MachineName>) -> bool {
+    pub fn admits(&self, other: Option<MachineName>) -> bool {
         other.map_or(self.is_reserved(), |other| other == *self)
     }
 
     /// Describes the state machine in words that fit into a sentence.
-    fn described(&self) -> String {
+    pub fn described(&self) -> String {
         match *self {
             Self::FILES => "the file store (`files`)".to_owned(),
             Self::UNNAMED => "a custom state machine (`unnamed`)".to_owned(),
@@ -132,5 +132,21 @@ mod tests {
         }
         assert_eq!("files".parse(), Ok(MachineName::FILES));
         assert!(MachineName::FILES.is_reserved() && MachineName::UNNAMED.is_reserved());
+    }
+
+    #[test]
+    fn a_peer_without_a_name_can_run_only_a_reserved_machine() {
+        let bank = MachineName::new("bank").unwrap();
+        assert!(bank.admits(Some(bank)));
+        assert!(!bank.admits(Some(MachineName::FILES)));
+        assert!(!bank.admits(None));
+        assert!(MachineName::FILES.admits(None));
+    }
+
+    #[test]
+    fn a_name_is_shown_as_text() {
+        let bank = MachineName::new("bank").unwrap();
+        assert_eq!(format!("{bank:?}"), r#""bank""#);
+        assert_eq!(bank.described(), "the state machine `bank`");
     }
 }

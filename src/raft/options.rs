@@ -150,3 +150,30 @@ impl Default for Timing {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(heartbeat: u64, min: u64, max: u64) -> Result<(), TimingError> {
+        let timing = Timing {
+            heartbeat: Duration::from_millis(heartbeat),
+            election_timeout_min: Duration::from_millis(min),
+            election_timeout_max: Duration::from_millis(max),
+        };
+        timing.check()
+    }
+
+    #[test]
+    fn the_election_timeouts_may_be_equal_but_not_reversed() {
+        assert_eq!(check(50, 150, 150), Ok(()));
+        assert_eq!(check(50, 151, 150), Err(TimingError::ElectionTimeouts));
+    }
+
+    #[test]
+    fn the_heartbeat_lies_between_zero_and_the_shortest_timeout() {
+        assert_eq!(check(149, 150, 300), Ok(()));
+        assert_eq!(check(150, 150, 300), Err(TimingError::Heartbeat));
+        assert_eq!(check(0, 150, 300), Err(TimingError::Heartbeat));
+    }
+}

@@ -55,10 +55,10 @@ impl PersistentState {
 /// Methods of [`PersistentState`] for the other crates of the workspace. Not part of the public
 /// API.
 #[ext(PersistentStateExt)]
-pub impl PersistentState {
+impl PersistentState {
     /// Drops the entries that the snapshot covers, except for the last few that `limits` keeps for
     /// slow followers. The disk may have preserved more entries than that.
-    fn trim(&mut self, limits: &Limits) {
+    pub fn trim(&mut self, limits: &Limits) {
         let snapshot_end = self.snapshot.last_included;
         let mut log = Log::new(self.base, &self.snapshot);
         log.append(&self.log);

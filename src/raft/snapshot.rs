@@ -71,7 +71,7 @@ mod tests {
         let names = [0, 7, 8, 31].map(changed).concat();
         for one in &names {
             for other in &names {
-                assert_eq!(ChunkId(*one).cmp(&ChunkId(*other)), one.cmp(other));
+                assert_eq!(ChunkId(*one).partial_cmp(&ChunkId(*other)), Some(one.cmp(other)));
             }
         }
     }

@@ -79,9 +79,9 @@ pub enum RoleKind {
 
 /// Methods of [`RoleKind`] for the other crates of the workspace. Not part of the public API.
 #[ext(RoleKindExt)]
-pub impl RoleKind {
+impl RoleKind {
     /// Parses the name that `Display` writes, such as `follower`.
-    fn parse(text: &str) -> Option<RoleKind> {
+    pub fn parse(text: &str) -> Option<RoleKind> {
         let all = [Self::Follower, Self::PreCandidate, Self::Candidate, Self::Leader];
         all.into_iter().find(|role| role.to_string() == text)
     }
@@ -95,5 +95,16 @@ impl fmt::Display for RoleKind {
             RoleKind::Candidate => "candidate",
             RoleKind::Leader => "leader",
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_role_is_parsed_by_its_name() {
+        assert_eq!(RoleKind::parse("pre-candidate"), Some(RoleKind::PreCandidate));
+        assert_eq!(RoleKind::parse("learner"), None);
     }
 }

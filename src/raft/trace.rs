@@ -25,3 +25,15 @@ impl fmt::Display for Seconds {
         write!(f, "{}.{:06}", micros / 1_000_000, micros % 1_000_000)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_has_exactly_six_decimals() {
+        assert_eq!(Seconds(Time::from_nanos(12_045_678_999)).to_string(), "12.045678");
+        assert_eq!(Seconds::parse("12.045678"), Some(Time::from_nanos(12_045_678_000)));
+        assert_eq!(Seconds::parse("12.045"), None);
+    }
+}

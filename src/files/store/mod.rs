@@ -543,25 +543,25 @@ impl FileStore {
 
 /// The methods of [`FileStore`] that are for the other crates, and not for programs.
 #[ext(FileStoreExt)]
-pub impl FileStore {
+impl FileStore {
     /// Lowers [`MAX_REHASH`](crate::MAX_REHASH), the limit on how many bytes are hashed again when
     /// a multipart upload is completed. Beyond that limit, the file's hash is unknown. A simulation
     /// lowers it to reach this case with small files. The value must be the same on all servers.
-    fn with_max_rehash(mut self, bytes: u64) -> Self {
+    pub fn with_max_rehash(mut self, bytes: u64) -> Self {
         self.files.max_rehash = Some(bytes);
         self
     }
 
     /// Frees the memory of a discarded store, one short step at a time. Returns whether there is
     /// more to free.
-    fn dismantle(&mut self) -> bool {
+    pub fn dismantle(&mut self) -> bool {
         self.files.catalogue.dismantle()
     }
 
     /// Adds a fake file that cannot be read, for measuring stores that are larger than any
     /// available disk. Each of `chunks` is recorded as a piece of `LARGE_CHUNK_BYTES` that is in
     /// the chunk store, whatever the real size of that chunk is.
-    fn add_hollow_file(&mut self, uuid: Uuid, name: FileName, chunks: &[ContentHash]) {
+    pub fn add_hollow_file(&mut self, uuid: Uuid, name: FileName, chunks: &[ContentHash]) {
         let mut content = Content::default();
         for id in chunks {
             content.restore_stored_piece(Piece::stored(*id, LARGE_CHUNK_BYTES, 0));
@@ -571,25 +571,25 @@ pub impl FileStore {
     }
 
     /// Returns whether any multipart upload is open.
-    fn has_multiparts(&self) -> bool {
+    pub fn has_multiparts(&self) -> bool {
         let (uploads, _parts) = self.files.multiparts.counts();
         uploads > 0
     }
 
     /// Returns whether [expiring](crate::protocol::operation::expire_multiparts) multipart uploads
     /// would have an effect.
-    fn has_abandoned_multiparts(&self, now: Timestamp) -> bool {
+    pub fn has_abandoned_multiparts(&self, now: Timestamp) -> bool {
         self.files.multiparts.has_due(now)
     }
 
     /// Returns all locks.
-    fn locks(&self) -> impl Iterator<Item = LockInfo> {
+    pub fn locks(&self) -> impl Iterator<Item = LockInfo> {
         self.files.locks.iter().map(|lock| lock.info)
     }
 
     /// Returns the locks that the last command has changed. Each pair has the log index in the
     /// lock's fencing token, and the lock, or `None` if the lock no longer exists.
-    fn touched_locks(&self) -> impl Iterator<Item = (u64, Option<LockInfo>)> {
+    pub fn touched_locks(&self) -> impl Iterator<Item = (u64, Option<LockInfo>)> {
         let locks = &self.files.locks;
         locks.touched().iter().map(|&index| (index, locks.get(index).map(|lock| lock.info)))
     }
@@ -597,19 +597,19 @@ pub impl FileStore {
     /// Returns a leader's last [report](crate::protocol::operation::report_ages) on the ages of the
     /// locks: log indexes, each with how many milliseconds before the report that entry was
     /// applied.
-    fn reported_ages(&self) -> &[(u64, u64)] {
+    pub fn reported_ages(&self) -> &[(u64, u64)] {
         self.files.locks.ages()
     }
 
     /// Returns the changes after the log index `index`, the latest first, as far back as the
     /// history reaches.
-    fn changes_since(&self, index: u64) -> impl Iterator<Item = &Change> {
+    pub fn changes_since(&self, index: u64) -> impl Iterator<Item = &Change> {
         let changes = self.history.records().iter().rev().map(|record| &record.change);
         changes.take_while(move |change| change.index > index)
     }
 
     /// Returns whether no file has this name.
-    fn is_free(&self, name: &str) -> bool {
+    pub fn is_free(&self, name: &str) -> bool {
         self.files.catalogue.named(name).is_none()
     }
 }

@@ -76,10 +76,10 @@ impl Node {
 
 /// Methods of [`Node`] for the other crates of the workspace. Not part of the public API.
 #[ext(NodeBootstrapExt)]
-pub impl Node {
+impl Node {
     /// Returns whether this server may take part in bootstrapping the cluster: it is recovering,
     /// its disk names it as an initial member, and its log is empty.
-    fn may_bootstrap(&self) -> bool {
+    pub fn may_bootstrap(&self) -> bool {
         let is_empty = self.log.last() == Position::default();
         self.recovery.is_some() && is_empty && self.log.configuration().is_voter(self.id)
     }
@@ -87,7 +87,7 @@ pub impl Node {
     /// Returns whether this server ended its recovery by bootstrapping the cluster. Only meaningful
     /// right after the recovery has ended. The other way to end it commits a recovery entry, which
     /// raises the commit index above 0.
-    fn has_bootstrapped(&self) -> bool {
+    pub fn has_bootstrapped(&self) -> bool {
         self.commit_index == Index(0)
     }
 }

@@ -47,15 +47,15 @@ impl Node {
 
 /// Methods of [`Node`] for the other crates of the workspace. Not part of the public API.
 #[ext(NodeBusyLinksExt)]
-pub impl Node {
+impl Node {
     /// Declares that the driver watches the links, as this module describes. A leader may then
     /// saturate a high-latency link, because late replies no longer make it step down.
-    fn set_links_watched(&mut self) {
+    pub fn set_links_watched(&mut self) {
         self.links_watched = true;
     }
 
     /// Whether the driver has declared that it watches the links.
-    fn are_links_watched(&self) -> bool {
+    pub fn are_links_watched(&self) -> bool {
         self.links_watched
     }
 
@@ -63,7 +63,7 @@ pub impl Node {
     /// rather than a failure. That is the case if a follower is receiving data from its leader, or
     /// if a leader still gets replies from a quorum, however late. `is_busy` says whether data is
     /// moving from one server to another.
-    fn timer_restart_for_busy_link(
+    pub fn timer_restart_for_busy_link(
         &self,
         now: Time,
         is_busy: impl Fn(ServerId, ServerId) -> bool,
@@ -98,7 +98,7 @@ pub impl Node {
     /// A server refuses pre-votes for a while after each message from its leader (leader
     /// stickiness). That period may run out while a large message is still in transit, and the
     /// server would then help to depose a working leader.
-    fn disturbs_busy_leader(
+    pub fn disturbs_busy_leader(
         &self,
         from: ServerId,
         message: &Message,

@@ -80,28 +80,28 @@ impl Node {
 
 /// Methods of [`Node`] for the other crates of the workspace. Not part of the public API.
 #[ext(NodeInspectExt)]
-pub impl Node {
+impl Node {
     /// The payload bytes after `after`, up to and including `last`.
-    fn bytes_between(&self, after: Index, last: Index) -> u64 {
+    pub fn bytes_between(&self, after: Index, last: Index) -> u64 {
         self.log.bytes_between(after, last)
     }
 
     /// Whether this peer counts towards committing entries: the leader has heard from it within an
     /// election timeout, and it is not recovering.
-    fn counts_on(&self, server: ServerId, now: Time) -> bool {
+    pub fn counts_on(&self, server: ServerId, now: Time) -> bool {
         self.live_peers(now).any(|peer| peer.id == server && peer.counts_for_quorum())
     }
 
     /// Returns the payload bytes in this leader's log that `server` has not acknowledged. Returns 0
     /// if `server` is not a live peer.
-    fn unacknowledged_bytes(&self, server: ServerId, now: Time) -> u64 {
+    pub fn unacknowledged_bytes(&self, server: ServerId, now: Time) -> u64 {
         let Some(peer) = self.live_peers(now).find(|peer| peer.id == server) else { return 0 };
         let acknowledged = peer.match_index.max(self.log.base().index);
         self.log.bytes_between(acknowledged, self.log.last().index)
     }
 
     /// Whether a snapshot is being sent to any live peer for which `is_selected` returns true.
-    fn sends_snapshot_to(&self, is_selected: impl Fn(ServerId) -> bool, now: Time) -> bool {
+    pub fn sends_snapshot_to(&self, is_selected: impl Fn(ServerId) -> bool, now: Time) -> bool {
         self.live_peers(now).any(|peer| {
             matches!(peer.state, ProgressState::Snapshot { .. }) && is_selected(peer.id)
         })
@@ -109,7 +109,7 @@ pub impl Node {
 
     /// Whether the leader has paused replication to any live peer for which `is_selected` returns
     /// true, because the peer needs a snapshot or has too many unacknowledged entries.
-    fn withholds_log_from(&self, is_selected: impl Fn(ServerId) -> bool, now: Time) -> bool {
+    pub fn withholds_log_from(&self, is_selected: impl Fn(ServerId) -> bool, now: Time) -> bool {
         let last = self.log.last().index;
         let limits = &self.options.limits;
         self.live_peers(now).any(|peer| {
@@ -121,64 +121,64 @@ pub impl Node {
     }
 
     /// The timings that the server runs with.
-    fn timing(&self) -> crate::Timing {
+    pub fn timing(&self) -> crate::Timing {
         self.options.timing
     }
 
     /// The server's ID.
-    fn id(&self) -> ServerId {
+    pub fn id(&self) -> ServerId {
         self.id
     }
 
     /// The candidate that this server has voted for in the current term.
-    fn voted_for(&self) -> Option<ServerId> {
+    pub fn voted_for(&self) -> Option<ServerId> {
         self.voted_for
     }
 
     /// The base of the log: the position just before its first entry.
-    fn log_base(&self) -> Position {
+    pub fn log_base(&self) -> Position {
         self.log.base()
     }
 
     /// The last entry of the log.
-    fn last_log(&self) -> Position {
+    pub fn last_log(&self) -> Position {
         self.log.last()
     }
 
     /// The term of the entry at `index`, which may be the base.
-    fn term_at(&self, index: Index) -> Option<Term> {
+    pub fn term_at(&self, index: Index) -> Option<Term> {
         self.log.term_at(index)
     }
 
     /// The terms of the entries after the base.
-    fn log_terms(&self) -> impl Iterator<Item = Term> + '_ {
+    pub fn log_terms(&self) -> impl Iterator<Item = Term> + '_ {
         let indexes = self.log.base().index.0 + 1..=self.log.last().index.0;
         indexes.filter_map(|index| self.log.term_at(Index(index)))
     }
 
     /// The configurations in the log, with the indexes of their entries; the first one applies at
     /// the base.
-    fn log_configurations(&self) -> &[(Index, Arc<Configuration>)] {
+    pub fn log_configurations(&self) -> &[(Index, Arc<Configuration>)] {
         self.log.configurations()
     }
 
     /// What the snapshot on disk covers.
-    fn snapshot(&self) -> &SnapshotMeta {
+    pub fn snapshot(&self) -> &SnapshotMeta {
         &self.snapshot
     }
 
     /// Returns the index up to which all entries are on this server's disk.
-    fn durable_index(&self) -> Index {
+    pub fn durable_index(&self) -> Index {
         self.durable_index
     }
 
     /// The last index that the state machine has reported as applied.
-    fn applied(&self) -> Index {
+    pub fn applied(&self) -> Index {
         self.applied
     }
 
     /// Whether the server is recovering from the loss of its disk.
-    fn is_recovering(&self) -> bool {
+    pub fn is_recovering(&self) -> bool {
         self.recovery.is_some()
     }
 
@@ -191,7 +191,7 @@ pub impl Node {
     ///
     /// Heartbeat rounds then matter only to reads. So a leader that has begun a round for which no
     /// read waits goes back to its previous round. Returns the last round that remains.
-    fn normalize_for_exploration(&mut self, before: &Node) -> Round {
+    pub fn normalize_for_exploration(&mut self, before: &Node) -> Round {
         let mut last_round = match &before.role {
             Role::Leader(leader) => leader.round,
             _ => Round(0),

@@ -449,7 +449,10 @@ mod tests {
         assert!(progress.on_matched(Index(10)));
         assert_eq!((progress.match_index, progress.next_index), (Index(10), Index(11)));
         assert!(!progress.on_matched(Index(7)), "a late answer changes nothing");
+        assert!(!progress.on_matched(Index(10)), "nor does a duplicate");
+        progress.on_rejected(Index(11), Index(2));
         assert_eq!((progress.match_index, progress.next_index), (Index(10), Index(11)));
+        assert!(progress.has_been_sent(Index(10)), "entry 11 cannot have been rejected yet");
     }
 
     /// A peer that lost its disk keeps rejecting. If it were probed again at once each time, it
@@ -474,5 +477,38 @@ mod tests {
             progress.state,
             ProgressState::Replicate { in_flight: VecDeque::from([message(8)]) }
         );
+    }
+
+    #[test]
+    fn the_window_doubles_what_has_arrived_and_shrinks_by_half_at_most() {
+        let mut progress = replicating(5, &[]);
+        progress.adjust_window(4 << 20, false);
+        assert_eq!(progress.window, 8 << 20);
+        progress.adjust_window(0, false);
+        assert_eq!(progress.window, 4 << 20);
+    }
+
+    #[test]
+    fn a_message_expires_two_rounds_after_it_was_sent() {
+        let mut progress = replicating(5, &[6]);
+        assert!(!progress.expire_in_flight(Round(2)));
+        assert!(progress.expire_in_flight(Round(3)));
+    }
+
+    #[test]
+    fn a_round_is_answered_once() {
+        let mut progress = replicating(5, &[]);
+        assert!(progress.on_round_answered(Round(1)));
+        assert!(!progress.on_round_answered(Round(1)));
+    }
+
+    #[test]
+    fn a_snapshot_is_offered_until_the_peer_matches_its_end() {
+        for (matched, is_offered) in [(6, true), (7, false), (8, false)] {
+            let mut progress = replicating(5, &[]);
+            progress.become_snapshot(Position::new(crate::Term(1), Index(7)));
+            progress.on_matched(Index(matched));
+            assert_eq!(matches!(progress.state, ProgressState::Snapshot { .. }), is_offered);
+        }
     }
 }

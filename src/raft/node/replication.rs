@@ -41,7 +41,7 @@ impl Node {
         let first = self.log.last().index.next();
         let count = self.accepted_count(sizes);
         if count > 0 {
-            self.log.append_commands(self.current_term, &sizes[..count]);
+            self.log.append_commands(&sizes[..count]);
             context.effects.push(Effect::Append { first, entries: 0..count });
             context.effects.push(Effect::Accepted { first, count });
             self.replicate(context);

@@ -244,3 +244,27 @@ impl StallDetector {
         now.since(self.since)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns for how many nanoseconds a component has stalled that has work up to index 9.
+    fn stalled_for(detector: &mut StallDetector, now: u64, reached: u64) -> u128 {
+        detector.stalled_for(Time::from_nanos(now), Index(reached), Index(9)).as_nanos()
+    }
+
+    #[test]
+    fn a_slow_component_has_not_stalled() {
+        let mut detector = StallDetector::new(Time::from_nanos(0));
+        assert_eq!(stalled_for(&mut detector, 100, 1), 0);
+        assert_eq!(stalled_for(&mut detector, 150, 1), 50);
+    }
+
+    #[test]
+    fn a_stall_is_noticed_after_the_clock_went_backwards() {
+        let mut detector = StallDetector::new(Time::from_nanos(1000));
+        assert_eq!(stalled_for(&mut detector, 100, 0), 0);
+        assert_eq!(stalled_for(&mut detector, 150, 0), 50);
+    }
+}

@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use jangada_raft::{
-    AppendEntries, AppendEntriesReply, AppendOutcome, Configuration, Effect, EntryMeta, ForcedBy,
-    Index, Input, Message, Node, Options, PersistentState, Position, RandomSource, ReadIndex,
-    ReadIndexReply, RequestVote, RequestVoteReply, RoleKind, Round, ServerId, SnapshotMeta, Status,
-    Term, Ticket, Time, Timing, VoteRefusal,
+    AppendEntries, AppendEntriesReply, AppendOutcome, Change, ChangeRequest, Configuration, Effect,
+    EntryMeta, ForcedBy, Index, Input, Message, Node, Options, PersistentState, Position,
+    RandomSource, ReadIndex, ReadIndexReply, RequestVote, RequestVoteReply, RoleKind, Round,
+    ServerId, SnapshotMeta, Status, Term, Ticket, Time, Timing, VoteRefusal,
 };
 
-/// Server 1, which is under test, and its surroundings.
+/// The server under test, usually S1, and its surroundings.
 pub(crate) struct Server {
     pub(crate) node: Node,
     pub(crate) now: Time,
@@ -76,13 +76,17 @@ impl Server {
     /// Creates a server with any kind of disk. If it has run before, that was long enough ago for
     /// it to vote.
     pub(crate) fn on(options: Options, persistent: PersistentState) -> Self {
+        Self::with_id(S1, options, persistent)
+    }
+
+    pub(crate) fn with_id(id: ServerId, options: Options, persistent: PersistentState) -> Self {
         let mut rng = TestRng::default();
         let vote = (persistent.current_term, persistent.voted_for);
         let log = persistent.log.clone();
         let snapshot = persistent.snapshot.clone();
         let recovering = persistent.recovering;
         let now = Time::from_nanos(0);
-        let node = Node::new(S1, options.clone(), persistent, now, &mut rng);
+        let node = Node::new(id, options.clone(), persistent, now, &mut rng);
         let mut server =
             Self { node, now, rng, options, snapshot, recovering, vote, log, round: 0 };
         if server.term() > 0 {
@@ -187,7 +191,7 @@ impl Server {
                     RoleKind::Candidate => !pre_vote,
                     RoleKind::Follower | RoleKind::Leader => false,
                 };
-                if voter != S1 && standing {
+                if voter != status.id && standing {
                     effects.extend(self.receive(voter, vote_reply(term, pre_vote, Ok(()))));
                 }
             }
@@ -205,12 +209,45 @@ impl Server {
 
     /// Has every peer answer the latest round, with the whole log.
     pub(crate) fn match_all(&mut self) -> Vec<Effect> {
-        let term = self.term();
-        let last = self.status().last_log.index.0;
-        let round = self.round;
         let peers: Vec<_> = self.status().peers.iter().map(|peer| peer.id).collect();
-        let answer = |peer| self.receive(peer, matched(term, last, round));
-        peers.into_iter().flat_map(answer).collect()
+        self.match_with(&peers)
+    }
+
+    /// Has these peers answer the latest round, with the whole log.
+    pub(crate) fn match_with(&mut self, peers: &[ServerId]) -> Vec<Effect> {
+        let reply = self.acknowledgement();
+        peers.iter().flat_map(|peer| self.receive(*peer, reply.into())).collect()
+    }
+
+    /// Returns the reply of a peer that has the whole log, and has seen the latest round.
+    pub(crate) fn acknowledgement(&self) -> AppendEntriesReply {
+        AppendEntriesReply {
+            term: self.node.term(),
+            round: Round(self.round),
+            outcome: AppendOutcome::Matched(self.status().last_log.index),
+            applied: Index(0),
+            recovering: false,
+        }
+    }
+
+    /// Has a leader begin this many heartbeat rounds, which only these peers answer.
+    pub(crate) fn run_rounds(&mut self, count: usize, peers: &[ServerId]) -> Vec<Effect> {
+        let mut effects = Vec::new();
+        for _ in 0..count {
+            effects.extend(self.wake());
+            effects.extend(self.match_with(peers));
+        }
+        effects
+    }
+
+    pub(crate) fn change(&mut self, change: Change) -> Vec<Effect> {
+        self.step(Input::Change(&ChangeRequest { change, expected: None }))
+    }
+
+    /// Reports that a snapshot of its own state, up to `index`, has reached its disk.
+    pub(crate) fn take_snapshot(&mut self, index: u64) -> Vec<Effect> {
+        let snapshot = self.node.snapshot_at(Index(index)).expect("an entry of the log");
+        self.step(Input::Snapshotted(&snapshot))
     }
 
     /// Crashes it, and starts it again with what it has asked its disk to store.
@@ -224,7 +261,7 @@ impl Server {
             recovering: self.recovering,
         };
         let options = self.options.clone();
-        self.node = Node::new(S1, options, persistent, self.now, &mut self.rng);
+        self.node = Node::new(self.status().id, options, persistent, self.now, &mut self.rng);
     }
 
     pub(crate) fn status(&self) -> Status {
