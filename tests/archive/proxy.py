@@ -14,6 +14,8 @@ class Request(BaseHTTPRequestHandler):
     server: "Proxy"
 
     def forward(self) -> None:
+        # A request can outlive its client. If a test has begun a new list by then, the response does not belong there.
+        sizes = self.server.sizes
         body = self.rfile.read(int(self.headers.get("content-length", 0)))
         if not self.server.passes(self):
             return self.send_error(404)
@@ -25,7 +27,7 @@ class Request(BaseHTTPRequestHandler):
             store.request(self.command, self.path, body, dict(self.headers))
             response = store.getresponse()
             body = response.read()
-        self.server.sizes.append(len(body))
+        sizes.append(len(body))
         self.send_response_only(response.status)
         for name, value in response.getheaders():
             if name.lower() not in self.server.withheld:

@@ -174,7 +174,7 @@ def interrupt(command, between, end):
             may_go_on.wait()
         return True
 
-    between.sizes.clear()
+    between.sizes = []
     between.passes = hold_when_far_enough
     with running(f"bash -c '{ENV}exec {command}'", end):
         until("the restore is under way", is_held.is_set)
@@ -290,7 +290,7 @@ def in_an_outage_a_new_leader_knows_the_last_point_and_a_new_disk_joins():
                 eventually(f"echo text | ({client} put - note)")
                 lead(1)
                 last = json.loads(shell(client + "archive now -o json"))["id"]
-            between.sizes.clear()
+            between.sizes = []
             with server(3):
                 until("it has read the format, a listing and a catalogue", lambda: len(between.sizes) >= 3)
                 between.passes = lambda _: False
@@ -387,7 +387,7 @@ def names_are_read_without_the_contents_and_one_file_without_the_others():
     with garage(), proxy() as between, cluster(TURN_ON.strip() + " --servers 1"):
         shell(ENV + "jangada sync files files/; jangada archive now")
         for command, most in ("ls", 5 << 20), ("restore --to out files/small/7/57", 1 << 20):
-            between.sizes.clear()
+            between.sizes = []
             shell(ENV + "jangada archive " + command)
             assert sum(between.sizes) < most, between.sizes
         shell(ENV + "jangada archive restore --to out files/small/7; diff -r {.,out}/files/small/7")
@@ -494,7 +494,7 @@ def a_restore_keeps_its_download_whatever_interrupts_it():
 
         def resume(flags):
             between.denies = between.throttles = never
-            between.sizes.clear()
+            between.sizes = []
             shell(restore + flags)
             assert sum(between.sizes) < size - (20 << 20), (flags, sum(between.sizes))
             if flags:
@@ -528,7 +528,7 @@ def a_restore_ends_soon_if_the_store_refuses_all_reads():
         shell(ENV + "jangada sync files files/")
         restore = ENV + f"jangada archive restore --at {point()} -o json"
         shell(ENV + "jangada rm -r files/")
-        between.sizes.clear()
+        between.sizes = []
         between.denies = lambda _: sum(20 << 10 <= it < 21 << 10 for it in between.sizes) > 5
         report = json.loads(attempt(restore).stdout)
         assert report["not_tried"] > 0 and "AccessDenied" in json.dumps(report["failed"]), report
@@ -555,7 +555,7 @@ def a_restore_goes_on_with_the_hash_of_a_file_that_has_none():
         between.throttles = lambda it: reads_contents(it, pack=3)
         refused(restore, "SlowDown")
         between.throttles = lambda _: False
-        between.sizes.clear()
+        between.sizes = []
         shell(restore)
         assert sum(between.sizes) < 2 * size - (16 << 20) and not os.listdir("spools"), sum(between.sizes)
         shell(ENV + "jangada cat joined > back")
