@@ -262,7 +262,8 @@ fn sql_that_needs_a_deep_stack_or_endless_memory_stops_no_node() {
     };
 
     let pattern = sql("SELECT ? LIKE ?").bind("a".repeat(30_000)).bind("%a".repeat(24_000));
-    for deep in [pattern, chain(10_000, |it| format!("SELECT a FROM c{it}"))] {
+    // SQLite needs quadratic time to compile such a chain.
+    for deep in [pattern, chain(3_000, |it| format!("SELECT a FROM c{it}"))] {
         wait(database(&node).query(deep.clone())).unwrap();
         wait(database(&node).execute(deep)).unwrap();
     }
