@@ -1,13 +1,16 @@
 //! Limits the memory that SQLite may allocate for one transaction or query.
 //!
 //! A short statement can make SQLite allocate without end, for example if each of forty views uses
-//! the previous one twice. An [`Allowance`] makes that statement fail instead of the process.
+//! the previous one twice. An *allowance* makes that statement fail instead of the process.
 //!
 //! SQLite's own heap limit applies to the whole process. With that limit, a concurrent query could
 //! make a transaction fail on one node only. This module therefore wraps SQLite's allocator, and
 //! counts the bytes per thread. The application's own connections have no allowance, and so are not
 //! affected. The module also switches off SQLite's own memory statistics, on which its heap limit
 //! depends, and which take a global lock for each allocation.
+//!
+//! An allowance can also have a deadline. SQLite's progress handler cannot interrupt the compilation
+//! of a statement, but a failed allocation ends it.
 //!
 //! # The same verdict on every node
 //!
@@ -28,9 +31,13 @@ use std::cell::Cell;
 use std::ffi::{c_int, c_void};
 use std::marker::PhantomData;
 use std::sync::OnceLock;
+use std::time::Duration;
 use std::{mem, ptr};
 
 use rusqlite::ffi;
+use tokio::time::Instant;
+
+use super::SqlError;
 
 /// The most bytes that a transaction may allocate, including the growth of the page cache.
 pub(super) const TRANSACTION_BYTES: i64 = 512 << 20;
@@ -43,6 +50,12 @@ pub(super) const QUERY_BYTES: i64 = 384 << 20;
 /// table of a full page cache, if the pages have the smallest possible size.
 const MAX_SMALL_BLOCK: c_int = 1 << 20;
 
+/// The allocator reads the clock once in this many allocations.
+const ALLOCATIONS_PER_TICK: u64 = 256;
+/// How long the allocator waits after a deadline. It lets the progress handler interrupt a running
+/// query first, because a failed allocation would also roll back the node's open transaction.
+const GRACE: Duration = Duration::from_millis(100);
+
 thread_local! {
     /// The limit of this thread's allowance, if it has one.
     static LIMIT: Cell<Option<i64>> = const { Cell::new(None) };
@@ -50,19 +63,50 @@ thread_local! {
     static ALL_BYTES: Cell<i64> = const { Cell::new(0) };
     /// The part of `ALL_BYTES` that is in large blocks.
     static LARGE_BYTES: Cell<i64> = const { Cell::new(0) };
+    /// The number of allocations under the allowance.
+    static ALLOCATIONS: Cell<u64> = const { Cell::new(0) };
+    /// The time from which the allowance refuses allocations, if it has one.
+    static EXPIRY: Cell<Option<Instant>> = const { Cell::new(None) };
+}
+
+/// Runs `work` under an allowance. SQLite reports a refused allocation as a lack of memory, so this
+/// replaces that error with one for the limit that `work` has exceeded.
+pub(super) fn limited<T>(
+    bytes: i64,
+    deadline: Option<Instant>,
+    work: impl FnOnce() -> Result<T, SqlError>,
+) -> Result<T, SqlError> {
+    let _allowance = Allowance::new(bytes, deadline);
+    match work() {
+        Err(error) if error.is_out_of_memory() && has_expired() => Err(SqlError::interrupted()),
+        Err(error) if error.is_out_of_memory() => Err(SqlError::too_much_memory()),
+        outcome => outcome,
+    }
+}
+
+/// Returns the number of allocations under this thread's latest allowance.
+#[cfg(test)]
+pub(super) fn allocations() -> u64 {
+    ALLOCATIONS.get()
+}
+
+fn has_expired() -> bool {
+    EXPIRY.get().is_some_and(|it| Instant::now() >= it)
 }
 
 /// A guard that limits SQLite's allocations on this thread until it is dropped. The marker field
 /// keeps it from being sent to another thread.
 #[must_use]
-pub(super) struct Allowance(PhantomData<*const ()>);
+struct Allowance(PhantomData<*const ()>);
 
 impl Allowance {
-    /// Allows `bytes` in total, and seven eighths of that in large blocks.
-    pub(super) fn of(bytes: i64) -> Self {
+    /// Allows `bytes` in total, and seven eighths of that in large blocks, until the `deadline`.
+    fn new(bytes: i64, deadline: Option<Instant>) -> Self {
         LIMIT.set(Some(bytes));
         ALL_BYTES.set(0);
         LARGE_BYTES.set(0);
+        ALLOCATIONS.set(0);
+        EXPIRY.set(deadline.map(|it| it + GRACE));
         Self(PhantomData)
     }
 }
@@ -74,12 +118,20 @@ impl Drop for Allowance {
 }
 
 /// Charges this thread's allowance for a block whose size changes, and returns false if too little
-/// is left. A block that is allocated has the old size 0, and one that is freed the new size 0.
+/// memory or time is left. A block that is allocated has the old size 0, and one that is freed the
+/// new size 0.
 fn charge(old_size: c_int, new_size: c_int) -> bool {
     let Some(limit) = LIMIT.get() else {
         // This thread has no limit.
         return true;
     };
+
+    if new_size > old_size {
+        ALLOCATIONS.set(ALLOCATIONS.get() + 1);
+        if ALLOCATIONS.get().is_multiple_of(ALLOCATIONS_PER_TICK) && has_expired() {
+            return false;
+        }
+    }
 
     // A count stays at 0 if SQLite frees a block that is older than the allowance.
     let if_large = |size| if size > MAX_SMALL_BLOCK { size } else { 0 };
@@ -184,14 +236,14 @@ mod tests {
 
     #[test]
     fn an_allowance_limits_what_is_held_at_once_on_its_own_thread() {
-        let allowance = Allowance::of(3_000_000);
+        let allowance = Allowance::new(3_000_000, None);
         assert_eq!(allocates_4_mb(), Err(Some(ErrorCode::OutOfMemory)));
         let elsewhere = std::thread::scope(|scope| scope.spawn(allocates_4_mb).join().unwrap());
         assert_eq!(elsewhere, Ok(()));
         drop(allowance);
         assert_eq!(allocates_4_mb(), Ok(()));
 
-        let _allowance = Allowance::of(20_000_000);
+        let _allowance = Allowance::new(20_000_000, None);
         for _ in 0..10 {
             assert_eq!(allocates_4_mb(), Ok(()));
         }

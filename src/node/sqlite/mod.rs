@@ -43,6 +43,7 @@
 //! | `deferred.rs` | the check of deferred foreign keys |
 //! | `functions.rs`, `math.rs` | deterministic replacements for SQLite's functions |
 //! | `memory.rs` | the limit on what one statement may allocate |
+//! | `compile_cost.rs` | which transactions may be slow to compile |
 //! | `count.rs` | a `count(*)` that can be interrupted |
 //! | `wal.rs` | checkpoints of the write-ahead log |
 //! | `records.rs`, `pages.rs` | snapshots |
@@ -55,6 +56,7 @@
 
 mod catalog;
 mod compatibility;
+mod compile_cost;
 mod contents;
 mod count;
 mod database;

@@ -216,17 +216,19 @@ impl SqlError {
         self.is_interrupt() || self.kind() == ErrorCode::TooBig
     }
 
-    /// Returns the error for an untried transaction that runs an integrity check. The error counts
+    /// Returns the error for an untried transaction that may be slow to compile. The error counts
     /// as an exceeded budget, so the client responds with a trial.
     pub(super) fn needs_trial() -> Self {
-        Self::new(ffi::SQLITE_TOOBIG, "the transaction checks the whole file, so it needs a trial")
+        Self::new(ffi::SQLITE_TOOBIG, "the transaction may be slow to compile, so it needs a trial")
     }
 
-    /// Converts an out-of-memory error into the error for SQL that has exceeded jangada's limit on
-    /// memory. That limit works by failing SQLite's allocations, so SQLite reports it as a lack of
-    /// memory. Other errors are returned unchanged.
-    pub(super) fn blaming_memory(self) -> Self {
-        if self.kind() == ErrorCode::OutOfMemory { Self::too_much_memory() } else { self }
+    pub(super) fn interrupted() -> Self {
+        Self::new(ffi::SQLITE_INTERRUPT, "interrupted")
+    }
+
+    /// Returns whether one of SQLite's allocations has failed.
+    pub(super) fn is_out_of_memory(&self) -> bool {
+        self.kind() == ErrorCode::OutOfMemory
     }
 
     /// Returns whether the SQL has exceeded jangada's limit on memory.

@@ -83,13 +83,6 @@ impl Supervision {
         }
         let decision = self.rules.authorize(action);
 
-        // A transaction must be quick unless it has had a *trial*, a test run on one node. An
-        // integrity check reads the whole file, and is exempt from the instruction limit, so it
-        // needs a trial. Among transactions, `value_bytes` is set only for those without a trial.
-        if self.rules.statement.is_checking_pages && self.budget.value_bytes.is_some() {
-            self.rejection = Some(SqlError::needs_trial());
-        }
-
         // Deny the action if the rules reject it, or if any rejection is already recorded.
         match decision {
             Ok(decision) if self.rejection.is_none() => return decision,

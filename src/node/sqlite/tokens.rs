@@ -35,6 +35,16 @@ impl Token<'_> {
         names.into_iter().any(|name| unquoted.eq_ignore_ascii_case(name.as_ref()))
     }
 
+    /// Returns whether SQLite can read the token as a name that begins with `prefix`.
+    pub(super) fn has_name_prefix(&self, prefix: &str) -> bool {
+        self.as_name().get(..prefix.len()).is_some_and(|it| it.eq_ignore_ascii_case(prefix))
+    }
+
+    /// Returns the name that SQLite would read the token as, in lower case.
+    pub(super) fn lower_case_name(&self) -> String {
+        self.as_name().to_ascii_lowercase()
+    }
+
     /// Returns the token without its quotes, and with doubled quotes unescaped.
     fn as_name(&self) -> Cow<'_, str> {
         match self.text.as_bytes() {

@@ -117,10 +117,16 @@ impl<S: Schema> SqliteMachine<S> {
             seed: u64::from_le_bytes(seed),
         };
 
-        let budget = Budget { deadline: Some(Instant::now() + limit), ..Budget::default() };
+        let deadline = Instant::now() + limit;
+        let budget = Budget { deadline: Some(deadline), ..Budget::default() };
         // A trial has the same memory limit as a query, `QUERY_BYTES`.
         let reply = self.store()?.attempt(&step, budget, Some(QUERY_BYTES), Effect::RolledBack)?;
-        let answer = reply.map(|_| Rows::default());
+
+        // Nothing interrupts a call of a function, so a trial can get to its end too late.
+        let answer = match reply {
+            Ok(_) if Instant::now() >= deadline => Err(SqlError::interrupted()),
+            reply => reply.map(|_| Rows::default()),
+        };
         separate_local_error(answer.map_err(|mut error| {
             if error.is_interrupt() {
                 error.message = format!(

@@ -83,6 +83,12 @@ impl Step {
 
     /// Executes the step. If it fails, the caller must roll it back.
     pub(super) fn run(&self, session: &Session, budget: Budget) -> Reply {
+        if self.edition == Edition::Second
+            && self.untried().is_some_and(|it| !session.compiles_quickly(it))
+        {
+            return Err(SqlError::needs_trial());
+        }
+
         // Make the SQL date functions and `random()` use this step's time and seed.
         session.sources().set_entry(self.edition, self.time, self.seed);
         match &self.work {

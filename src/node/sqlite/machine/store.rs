@@ -24,13 +24,12 @@ use super::step::{Reply, Step, Work};
 use super::step_session::StepSession;
 use crate::DiskResult;
 use crate::sqlite::catalog::{self, RESET_SEQUENCES, SEQUENCES};
-use crate::sqlite::memory::{self, Allowance};
 use crate::sqlite::records::Record;
 use crate::sqlite::rules::Edition;
 use crate::sqlite::session::Session;
 use crate::sqlite::supervision::Budget;
 use crate::sqlite::wal::Checkpointer;
-use crate::sqlite::{SqlError, contents, count, first_edition, functions, pages};
+use crate::sqlite::{SqlError, contents, count, first_edition, functions, memory, pages};
 
 /// Configures the connection. The page cache is 32 MiB, and an idle write-ahead log is truncated to
 /// 64 MiB. Deleted data is overwritten, because snapshots and backups contain whole pages. Row 1 of
@@ -208,10 +207,10 @@ impl Store {
 
         self.recover()?;
         self.session.begin_step(step.edition)?;
-        // `_allowance` is a guard that enforces the memory limit until it is dropped.
-        let reply = match memory.map(Allowance::of) {
-            Some(_allowance) => step.run(&self.session, budget).map_err(SqlError::blaming_memory),
-            None => step.run(&self.session, budget),
+        let run = || step.run(&self.session, budget);
+        let reply = match memory {
+            Some(bytes) => memory::limited(bytes, budget.deadline, run),
+            None => run(),
         };
 
         // Keep the step's effect, or roll it back.

@@ -53,8 +53,9 @@ use rusqlite::limits::Limit;
 use rusqlite::{Connection, OptionalExtension, ffi};
 
 use super::compatibility::{MayFail, extended_code};
+use super::compile_cost::CompileCost;
 use super::functions::{self, Sources};
-use super::memory::{self, Allowance};
+use super::memory;
 use super::rules::{Access, Edition, Purpose, Rules};
 use super::schema_check::{SchemaCheck, check_column_names};
 use super::supervision::{self, Budget, Supervision, Supervisor};
@@ -93,6 +94,8 @@ pub(super) struct Session {
     has_reloaded: Cell<bool>,
     /// The virtual tables as of the last reload.
     virtual_tables: RefCell<Vec<String>>,
+    /// What the views and triggers cost to compile, as of the last reload.
+    compile_cost: RefCell<CompileCost>,
     /// The tables that queries must not read. Only the in-memory database that answers a new
     /// cluster's queries has any. See [`Supervision::unknown_tables`].
     pub(super) unknown_tables: BTreeSet<String>,
@@ -114,6 +117,7 @@ impl Session {
             may_defer_keys: Cell::new(true),
             has_reloaded: Cell::new(false),
             virtual_tables: RefCell::default(),
+            compile_cost: RefCell::default(),
             unknown_tables: BTreeSet::new(),
             db,
         })
@@ -171,7 +175,13 @@ impl Session {
         self.db.execute_batch("PRAGMA writable_schema = RESET")?;
         self.may_defer_keys.set(deferred::may_be_in_schema(&self.db)?);
         self.virtual_tables.replace(catalog::virtual_tables(&self.db)?);
+        self.compile_cost.replace(CompileCost::of(&catalog::objects(&self.db)?));
         self.load_virtual_tables()
+    }
+
+    /// Returns whether a transaction is certain to compile quickly, in edition 2.
+    pub(super) fn compiles_quickly(&self, statements: &[Statement]) -> bool {
+        self.compile_cost.borrow().is_low(statements)
     }
 
     /// Makes FTS5 reload the settings of each table, by running an empty search. Otherwise some of
@@ -254,12 +264,12 @@ impl Session {
     /// Runs a statement that must not write.
     pub(super) fn read(&self, statement: &Statement, budget: Budget) -> Result<Rows, SqlError> {
         let mut bytes_left = MAX_RESULT_BYTES;
-        let _allowance = Allowance::of(memory::QUERY_BYTES);
         // A query is not replicated, so it uses the newest rules even in a database of edition 1.
-        let rows = self.supervised(Edition::Second, Purpose::Query, budget, || {
-            self.run(statement, &mut bytes_left)
-        });
-        rows.map_err(SqlError::blaming_memory)
+        memory::limited(memory::QUERY_BYTES, budget.deadline, || {
+            self.supervised(Edition::Second, Purpose::Query, budget, || {
+                self.run(statement, &mut bytes_left)
+            })
+        })
     }
 
     /// Runs the migration to a version. Foreign keys are checked only at its end, so that it can

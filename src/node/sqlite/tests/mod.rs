@@ -1,6 +1,7 @@
 //! These tests drive the SQLite state machine directly, without a node. The example `sqlite` has the
 //! simulation, and the test of a whole cluster.
 
+mod compilation;
 mod editions;
 mod files;
 mod replicas;

@@ -1,0 +1,158 @@
+//! These tests check that SQL which is slow to compile cannot hold up a node. They measure the work
+//! of a compilation by the number of SQLite's allocations, which does not depend on the machine.
+
+use rand::seq::{IndexedRandom, SliceRandom};
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+
+use super::*;
+
+/// The most allocations that a transaction may make without a trial.
+const FEW_ALLOCATIONS: u64 = 100_000;
+
+/// The ways in which a table can use the previous one, which is `@`.
+const LINKS: [&str; 8] = [
+    "SELECT a FROM @",
+    "SELECT * FROM @",
+    "SELECT @.a FROM @",
+    "SELECT (SELECT a FROM @) a",
+    "SELECT 1 a WHERE 1 IN @",
+    "SELECT x.a FROM @ x, @ y",
+    "SELECT a FROM @ UNION ALL SELECT a FROM @",
+    "WITH w AS (SELECT a FROM @) SELECT x.a FROM w x, w y",
+];
+
+/// The ways to reach the view `top`. The last statement is the transaction, and the others prepare
+/// the schema.
+const ROUTES: [&[&str]; 7] = [
+    &["INSERT INTO tags (tag) SELECT a FROM top"],
+    &["DELETE FROM tags WHERE tag IN main.'Top'"],
+    &["SELECT * FROM pragma_table_info('to' || 'p')"],
+    &["ALTER TABLE tags RENAME COLUMN tag TO label"],
+    &["CREATE TABLE copy AS SELECT * FROM top"],
+    &["CREATE TRIGGER t AFTER DELETE ON tags BEGIN SELECT a FROM top; END", "DELETE FROM items"],
+    &[
+        "CREATE VIRTUAL TABLE s USING fts5(a, content = 'top', content_rowid = a)",
+        "INSERT INTO s (s) VALUES ('rebuild')",
+    ],
+];
+
+/// Draws the tables `c0` to `top`, each of which uses the previous one. Returns their names and
+/// their `SELECT` statements.
+fn draw_chain(rng: &mut ChaCha8Rng) -> Vec<(String, String)> {
+    let length = *[1, 3, 8, 20, 40, 150].choose(rng).unwrap();
+    let links = [LINKS.choose(rng).unwrap(), LINKS.choose(rng).unwrap()];
+
+    let mut chain = vec![("c0".to_owned(), "SELECT 1 a".to_owned())];
+    for previous in 0..length {
+        let spelling = ["c#", "C#", "[c#]", "\"c#\"", "'c#'"].choose(rng).unwrap();
+        let link = links.choose(rng).unwrap().replace('@', spelling);
+        chain.push((format!("c{}", previous + 1), link.replace('#', &previous.to_string())));
+    }
+    chain.push(("top".to_owned(), format!("SELECT a FROM c{length}")));
+    chain
+}
+
+/// Draws the statements that prepare the schema, and a transaction that compiles a chain.
+fn draw_case(rng: &mut ChaCha8Rng) -> (Vec<String>, Vec<String>) {
+    let mut chain = draw_chain(rng);
+    // A `WITH` table may use a later one.
+    chain.shuffle(rng);
+
+    if rng.random_ratio(1, 3) {
+        let form =
+            ["AS", "(a) AS", "AS MATERIALIZED", "(a) AS NOT MATERIALIZED"].choose(rng).unwrap();
+        let tables = chain.iter().map(|(name, select)| format!("{name} {form} ({select})"));
+        let with = format!("WITH {} SELECT a FROM top", Vec::from_iter(tables).join(", "));
+        return (Vec::new(), vec![with]);
+    }
+
+    let views = chain.iter().map(|(name, select)| format!("CREATE VIEW {name} AS {select}"));
+    let route = ROUTES.choose(rng).unwrap().iter().map(ToString::to_string);
+    let mut schema = Vec::from_iter(views.chain(route));
+    let first_of_transaction = if rng.random_ratio(1, 5) { 0 } else { schema.len() - 1 };
+    let transaction = schema.split_off(first_of_transaction);
+    (schema, transaction)
+}
+
+fn statements(texts: &[String]) -> Vec<Statement> {
+    texts.iter().map(sql).collect()
+}
+
+/// Returns a statement with a chain of `WITH` tables, for which SQLite needs quadratic time.
+fn long_chain() -> Statement {
+    let links = (0..500).map(|it| format!(", c{} AS (SELECT a FROM c{it})", it + 1));
+    sql(format!("WITH c0 AS (SELECT 1 a){} SELECT a FROM c500", String::from_iter(links)))
+}
+
+#[test]
+fn a_transaction_without_a_trial_compiles_with_little_work() {
+    let (mut accepted, mut refused) = (0, 0);
+    for seed in 0..150 {
+        let (schema, transaction) = draw_case(&mut ChaCha8Rng::seed_from_u64(seed));
+        let mut replica = Replica::new();
+        replica.apply(statements(&schema)).unwrap();
+        if seed % 2 == 0 {
+            replica = replica.restarted();
+        }
+
+        let reply = replica.apply(Statement::untried(&statements(&transaction)));
+        let allocations = memory::allocations();
+        assert!(allocations <= FEW_ALLOCATIONS, "seed {seed}: {allocations} for {transaction:?}");
+        match reply {
+            Ok(_) => accepted += 1,
+            Err(error) if error.exceeds_budget() => refused += 1,
+            Err(error) => panic!("seed {seed}: {error}"),
+        }
+    }
+    assert!(accepted > 20 && refused > 20, "{accepted} accepted, {refused} refused");
+}
+
+#[test]
+fn ordinary_transactions_need_no_trial_beside_a_large_view() {
+    let mut replica = Replica::new();
+    let report = vec!["SELECT name FROM items"; 100].join(" UNION ALL ");
+    replica.execute(&format!("CREATE VIEW report AS {report}")).unwrap();
+    replica.execute("CREATE VIEW name AS SELECT name, size FROM items").unwrap();
+
+    let with = "WITH old AS (SELECT name.name FROM name WHERE name.size > 1) \
+        DELETE FROM tags WHERE tag IN old OR item IN old";
+    let many_rows = format!("INSERT INTO tags (tag) VALUES {}", vec!["(1)"; 2000].join(", "));
+    let many_statements = vec![sql("INSERT INTO tags (tag) SELECT 1"); 1000];
+    for transaction in [vec![sql(with)], vec![sql(many_rows)], many_statements] {
+        replica.apply(Statement::untried(&transaction)).unwrap();
+    }
+
+    let large = Statement::untried(&[sql("INSERT INTO tags (tag) SELECT * FROM report")]);
+    assert!(replica.apply(large).unwrap_err().exceeds_budget());
+}
+
+#[test]
+fn the_statements_of_a_transaction_share_one_limit() {
+    let mut replica = Replica::new();
+    let select = sql(vec!["SELECT 1"; 50].join(" UNION ALL "));
+    replica.apply(Statement::untried(std::slice::from_ref(&select))).unwrap();
+    let twice = Statement::untried(&[select.clone(), select]);
+    assert!(replica.apply(twice).unwrap_err().exceeds_budget());
+}
+
+#[test]
+fn a_deadline_ends_a_compilation() {
+    let session = machine::with_schema(Shop::MIGRATIONS).unwrap();
+    let long_ago = tokio::time::Instant::now() - Duration::from_secs(1);
+    let budget = supervision::Budget { deadline: Some(long_ago), ..Default::default() };
+
+    assert!(session.read(&long_chain(), budget).unwrap_err().is_interrupt());
+    assert!(memory::allocations() < 1000, "{} allocations", memory::allocations());
+    assert_eq!(session.read(&sql("SELECT 1"), Default::default()).unwrap().rows, [[1.into()]]);
+}
+
+#[test]
+fn a_trial_fails_if_it_ends_after_its_deadline() {
+    let mut replica = Replica::new();
+    replica.execute("INSERT INTO tags (tag) VALUES (1)").unwrap();
+    let trial = Statement::trial_of(&[sql("DELETE FROM tags")]).with_timeout(Duration::ZERO);
+    let error = replica.0.query(trial).unwrap().unwrap_err();
+    assert!(error.message.contains("allow more time"), "{error}");
+    assert_eq!(replica.select("SELECT tag FROM tags"), [[1.into()]]);
+}
