@@ -273,10 +273,10 @@ fn sql_that_needs_a_deep_stack_or_endless_memory_stops_no_node() {
     let doubled_terms = chain(40, |it| format!("SELECT a + a AS a FROM c{it}"));
     wait(database(&node).execute(sql("INSERT INTO t DEFAULT VALUES"))).unwrap();
     for endless in [doubled_tables, doubled_terms] {
-        let answer = wait(node.client().with_timeout(TIMEOUT).query(endless.clone())).unwrap();
+        let answer = wait(database(&node).query(endless.clone())).map_err(|it| it.to_string());
         let reply = wait(node.client().with_timeout(TIMEOUT).propose(vec![endless])).unwrap();
-        for error in [answer.unwrap_err(), reply.unwrap_err()] {
-            assert_has(&error.message, &["too much memory"]);
+        for error in [answer.unwrap_err(), reply.unwrap_err().message] {
+            assert_has(&error, &["too much memory"]);
         }
     }
     assert_eq!(sum(&node), 1);
