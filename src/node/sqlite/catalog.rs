@@ -3,6 +3,8 @@
 
 use rusqlite::{Connection, Result, Row};
 
+use super::memory;
+
 /// jangada's own table, which applications cannot use. It stores the checkpoint (how far the log
 /// has been applied) and the edition (the set of rules by which entries are applied).
 pub(super) const OWN_TABLE: &str = "_jangada";
@@ -99,7 +101,9 @@ pub(super) fn describe<T>(
     name: &str,
     convert: impl FnMut(&Row<'_>) -> Result<T>,
 ) -> Result<Vec<T>> {
-    let mut statement = db.prepare(&format!("PRAGMA main.{pragma}({})", quoted(name)))?;
+    // To describe a view, SQLite compiles the application's SQL.
+    let sql = format!("PRAGMA main.{pragma}({})", quoted(name));
+    let mut statement = memory::enforced(|| db.prepare(&sql))?;
     statement.query_map([], convert)?.collect()
 }
 

@@ -2,12 +2,14 @@
 //!
 //! The limit on instructions does not cover compilation, whose time grows with the square of a
 //! statement's size: a chain of 10,000 `WITH` tables takes most of a minute. A short text can be a
-//! large statement, because SQLite inserts a copy of a view or a `WITH` table wherever it is used.
+//! large statement, because SQLite inserts a copy of a view, a `WITH` table or a subquery's column
+//! wherever it is used.
 //!
 //! A transaction that may be slow to compile needs a *trial*, a test run on one node under a time
 //! limit. All nodes must agree on that, and neither time nor memory is the same on all of them. So
 //! this module estimates the size from the texts of the statement and the schema alone. An estimate
-//! that is too high costs only a needless trial.
+//! that is too high costs only a needless trial. It guards against accidents, such as generated SQL,
+//! but no estimate can rule out SQL that was designed to be slow.
 //!
 //! The estimate decides which log entries fail, so it is part of the log's format.
 
@@ -19,91 +21,176 @@ use super::tokens::{Token, begins_with, tokens};
 
 /// The largest statement that needs no trial, in tokens.
 const MAX_SIZE: usize = 16_384;
-/// How many tokens a `SELECT` or a view counts as. Each can add a level of nesting, through which
-/// SQLite traces every column again.
+/// How many tokens a `SELECT`, a `WITH` or a view counts as. Each can add a level of nesting, through
+/// which SQLite traces every column again.
 const LEVEL_SIZE: usize = 256;
+/// This many bytes count as one more token, so that long literals have a size too.
+const BYTES_PER_TOKEN: usize = 64;
 /// The first words of the statements that always need a trial. `ALTER` and `PRAGMA` can compile
 /// views that they do not name, or read the whole file. `CREATE` can define a view or a trigger for
 /// the rest of its transaction.
 const ALWAYS_TRIED: [&str; 3] = ["ALTER", "CREATE", "PRAGMA"];
+/// The words that end the result columns of a `SELECT`.
+const AFTER_RESULT: [&str; 6] = ["FROM", "WHERE", "UNION", "EXCEPT", "INTERSECT", ";"];
+/// The reserved words that result columns often repeat.
+const KEYWORDS: [&str; 11] =
+    ["and", "as", "case", "else", "in", "is", "not", "null", "or", "then", "when"];
+
+/// An upper bound for the size of SQL after SQLite has made all its copies.
+#[derive(Clone, Copy, Default)]
+struct Size {
+    /// The number of `SELECT`s, `WITH`s and views.
+    levels: usize,
+    tokens: usize,
+}
+
+impl Size {
+    fn total(self) -> usize {
+        self.levels.saturating_mul(LEVEL_SIZE).saturating_add(self.tokens)
+    }
+
+    /// Returns `None` if the size exceeds `MAX_SIZE`.
+    fn checked(self) -> Option<Self> {
+        (self.total() <= MAX_SIZE).then_some(self)
+    }
+}
 
 /// What the estimate needs to know about a schema.
 #[derive(Default)]
 pub(super) struct CompileCost {
     /// The `CREATE` statement of each view, by its name in lower case.
     views: BTreeMap<String, String>,
-    /// Whether a trigger, or the view behind an FTS5 table, is too large. A statement can reach
-    /// these without naming them.
-    has_large_object: bool,
+    /// The size of the largest other object. SQLite compiles triggers, constraints and the view
+    /// behind an FTS5 table with statements that do not name them.
+    largest_object: usize,
 }
 
 impl CompileCost {
     pub(super) fn of(schema: &[Object]) -> Self {
         let views = schema.iter().filter(|it| it.kind == Kind::View);
         let views = views.map(|it| (it.name.to_ascii_lowercase(), it.sql.clone())).collect();
-        let mut cost = Self { views, has_large_object: false };
+        let mut cost = Self { views, largest_object: 0 };
 
-        let mut unnamed =
-            schema.iter().filter(|it| matches!(it.kind, Kind::Trigger | Kind::VirtualTable));
-        cost.has_large_object = unnamed.any(|it| cost.size(&it.sql, MAX_SIZE, &[]).is_none());
+        for object in schema {
+            let size = match object.kind {
+                Kind::Table | Kind::Index => own_size(&object.sql),
+                Kind::Trigger | Kind::VirtualTable => cost.size(&object.sql, &[]),
+                Kind::View => continue,
+            };
+            cost.largest_object = cost.largest_object.max(size.map_or(MAX_SIZE, Size::total));
+        }
         cost
     }
 
     /// Returns whether the transaction takes no longer to compile than one statement of `MAX_SIZE`.
     pub(super) fn is_low(&self, transaction: &[Statement]) -> bool {
-        let add_statement = |total: usize, Statement { text, .. }: &Statement| {
-            if self.has_large_object || begins_with(text, &ALWAYS_TRIED) {
+        let add_statement = |cost: usize, text: &str| {
+            if begins_with(text, &ALWAYS_TRIED) {
                 return None;
             }
-            let total = total + self.size(text, MAX_SIZE, &[])?.pow(2);
-            (total <= MAX_SIZE.pow(2)).then_some(total)
+            let cost = cost + (self.size(text, &[])?.total() + self.largest_object).pow(2);
+            (cost <= MAX_SIZE.pow(2)).then_some(cost)
         };
-        transaction.iter().try_fold(0, add_statement).is_some()
+
+        // A statement that is repeated in a row is compiled once.
+        let repetitions = transaction.chunk_by(|first, second| first.text == second.text);
+        repetitions.map(|it| it[0].text.trim()).try_fold(0, add_statement).is_some()
     }
 
-    /// Returns an upper bound for the size of `sql` with all copies of views and `WITH` tables, or
-    /// `None` if that exceeds `limit`. `enclosing` names the views of which `sql` is a part.
-    fn size(&self, sql: &str, limit: usize, enclosing: &[&str]) -> Option<usize> {
-        let mut size = 0;
-        for token in tokens(sql) {
-            size += if token.is_any(&["SELECT", "VIEW"]) { LEVEL_SIZE } else { 1 };
-            // A function such as `pragma_table_info` can compile any view.
-            if size > limit || token.has_name_prefix("pragma_") {
-                return None;
-            }
+    /// Returns the size of `sql` with all its copies, or `None` if that exceeds `MAX_SIZE`.
+    /// `enclosing` names the views of which `sql` is a part.
+    fn size(&self, sql: &str, enclosing: &[&str]) -> Option<Size> {
+        if enclosing.len() * LEVEL_SIZE > MAX_SIZE {
+            return None;
         }
-
-        let copies = most_copies(sql, limit / size.max(1))?;
-        let limit = limit / copies;
+        let mut size = own_size(sql)?;
 
         // A view cannot use itself, so an enclosing view's name stands for something else here.
         if !self.views.is_empty() {
-            for name in table_names(sql).filter(|it| !enclosing.contains(&it.as_str())) {
-                if let Some(view) = self.views.get(&name) {
-                    size += self.size(view, limit - size, &[enclosing, &[&name]].concat())?;
-                }
+            for name in table_names(sql).into_iter().filter(|it| !enclosing.contains(&it.as_str()))
+            {
+                let Some(view) = self.views.get(&name) else { continue };
+                let Size { levels, tokens } = self.size(view, &[enclosing, &[&name]].concat())?;
+                size = Size { levels: size.levels + levels, tokens: size.tokens + tokens }
+                    .checked()?;
             }
         }
-        Some(size * copies)
+        if size.levels == 0 {
+            return Some(size);
+        }
+
+        let copies = copies_of_tables(sql);
+        let tokens = size.tokens.saturating_mul(copies).saturating_mul(copies_of_columns(sql));
+        Size { levels: size.levels.saturating_mul(copies), tokens }.checked()
     }
 }
 
-/// Returns an upper bound for how often `WITH` tables make SQLite copy any part of `sql`, or `None`
-/// if that exceeds `limit`. The bound assumes that each `WITH` table is used inside the next one.
-fn most_copies(sql: &str, limit: usize) -> Option<usize> {
+/// Returns the size of `sql` without any copies, or `None` if that exceeds `MAX_SIZE`.
+fn own_size(sql: &str) -> Option<Size> {
+    let mut size = Size { levels: 0, tokens: sql.len() / BYTES_PER_TOKEN }.checked()?;
+    for token in tokens(sql) {
+        // A function such as `pragma_table_info` can compile any view.
+        if token.has_name_prefix("pragma_") {
+            return None;
+        }
+        size.levels += usize::from(token.is_any(&["SELECT", "VIEW", "WITH"]));
+        size.tokens += 1;
+    }
+    size.checked()
+}
+
+/// Returns an upper bound for how often `WITH` tables make SQLite copy any part of `sql`. The bound
+/// assumes that each `WITH` table is used inside the next one.
+fn copies_of_tables(sql: &str) -> usize {
     if !tokens(sql).any(|it| it.is("WITH")) {
-        return Some(1);
+        return 1;
     }
 
-    let mut mentions = BTreeMap::<String, usize>::new();
-    for name in table_names(sql) {
-        *mentions.entry(name).or_default() += 1;
+    let mentions = count(table_names(sql));
+    // One mention is the definition.
+    let uses = |name: &Token<'_>| mentions.get(&name.lower_case_name()).map_or(0, |it| it - 1);
+    with_tables(sql).iter().map(|it| uses(it).max(1)).fold(1, usize::saturating_mul)
+}
+
+/// Returns an upper bound for how often SQLite copies the expression behind a column. It may replace
+/// each `a` of `SELECT a + a` with the expression that a subquery has for that column.
+fn copies_of_columns(sql: &str) -> usize {
+    let all = Vec::from_iter(tokens(sql));
+    let selects = (0..all.len()).filter(|it| all[*it].is("SELECT"));
+    let most_mentions = |select| count(result_names(&all[select..])).into_values().max();
+    selects.filter_map(most_mentions).fold(1, usize::saturating_mul)
+}
+
+/// Returns the names that may be columns in the result of the `SELECT` with which `select` begins.
+fn result_names(select: &[Token<'_>]) -> Vec<String> {
+    let mut names = Vec::new();
+    let mut depth = 0;
+    for (position, token) in select.iter().enumerate().skip(1) {
+        depth += i32::from(token.is("(")) - i32::from(token.is(")"));
+        if depth < 0 || (depth == 0 && token.is_any(&AFTER_RESULT)) {
+            break;
+        }
+
+        let is_no_column = match select[..position] {
+            // The token is the name of a result, or a value that a trigger has at hand.
+            [.., word] if word.is("AS") => true,
+            [.., row, dot] if dot.is(".") && row.is_any(&["NEW", "OLD"]) => true,
+            // The token is a table or a function.
+            _ => select.get(position + 1).is_some_and(|it| it.is_any(&[".", "("])),
+        };
+        if token.is_name() && !token.is_any(&KEYWORDS) && !is_no_column {
+            names.push(token.lower_case_name());
+        }
     }
-    with_tables(sql).iter().try_fold(1, |copies: usize, name| {
-        // One mention is the definition.
-        let uses = mentions.get(&name.lower_case_name()).map_or(0, |it| it - 1);
-        copies.checked_mul(uses.max(1)).filter(|it| *it <= limit)
-    })
+    names
+}
+
+fn count(names: Vec<String>) -> BTreeMap<String, usize> {
+    let mut counts = BTreeMap::new();
+    for name in names {
+        *counts.entry(name).or_default() += 1;
+    }
+    counts
 }
 
 /// Returns the names that are defined as in `name AS (` or `name (columns) AS MATERIALIZED (`.
@@ -122,11 +209,15 @@ fn with_tables(sql: &str) -> Vec<Token<'_>> {
     names
 }
 
-/// Returns every token that may use a table, as a name in lower case. The `t` of `t.column` only
-/// refers to a table that is used elsewhere.
-fn table_names(sql: &str) -> impl Iterator<Item = String> {
-    let following = tokens(sql).skip(1).map(Some).chain([None]);
-    let unqualified =
-        tokens(sql).zip(following).filter(|(_, next)| !next.is_some_and(|it| it.is(".")));
-    unqualified.map(|(token, _)| token.lower_case_name())
+/// Returns every token that may use a table, as a name in lower case. Neither part of `t.column`
+/// does, but the `t` of `main.t` may.
+fn table_names(sql: &str) -> Vec<String> {
+    let all = Vec::from_iter(tokens(sql));
+    let may_be_table = |position: &usize| {
+        let is_qualifier = all.get(position + 1).is_some_and(|it| it.is("."));
+        let is_column =
+            matches!(all[..*position], [.., table, dot] if dot.is(".") && !table.names("main"));
+        !is_qualifier && !is_column
+    };
+    (0..all.len()).filter(may_be_table).map(|it| all[it].lower_case_name()).collect()
 }

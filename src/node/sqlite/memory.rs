@@ -63,10 +63,15 @@ thread_local! {
     static ALL_BYTES: Cell<i64> = const { Cell::new(0) };
     /// The part of `ALL_BYTES` that is in large blocks.
     static LARGE_BYTES: Cell<i64> = const { Cell::new(0) };
-    /// The number of allocations under the allowance.
+    /// Whether the thread is inside [`enforced`].
+    static IS_ENFORCED: Cell<bool> = const { Cell::new(false) };
+    /// The number of allocations that the allowance could have refused.
     static ALLOCATIONS: Cell<u64> = const { Cell::new(0) };
     /// The time from which the allowance refuses allocations, if it has one.
     static EXPIRY: Cell<Option<Instant>> = const { Cell::new(None) };
+    /// The number of an allocation that every allowance refuses.
+    #[cfg(test)]
+    pub(super) static REFUSED_IN_TEST: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
 /// Runs `work` under an allowance. SQLite reports a refused allocation as a lack of memory, so this
@@ -84,7 +89,17 @@ pub(super) fn limited<T>(
     }
 }
 
-/// Returns the number of allocations under this thread's latest allowance.
+/// Runs `work`, which compiles the application's SQL or executes it up to its next row. Elsewhere,
+/// an allowance counts allocations but refuses none: rusqlite panics if one fails while it reads a
+/// value, and jangada's own checks must not mistake such a failure for their result.
+pub(super) fn enforced<T>(work: impl FnOnce() -> T) -> T {
+    let was_enforced = IS_ENFORCED.replace(true);
+    let output = work();
+    IS_ENFORCED.set(was_enforced);
+    output
+}
+
+/// Returns the number of allocations that this thread's latest allowance could have refused.
 #[cfg(test)]
 pub(super) fn allocations() -> u64 {
     ALLOCATIONS.get()
@@ -105,6 +120,7 @@ impl Allowance {
         LIMIT.set(Some(bytes));
         ALL_BYTES.set(0);
         LARGE_BYTES.set(0);
+        IS_ENFORCED.set(false);
         ALLOCATIONS.set(0);
         EXPIRY.set(deadline.map(|it| it + GRACE));
         Self(PhantomData)
@@ -126,24 +142,30 @@ fn charge(old_size: c_int, new_size: c_int) -> bool {
         return true;
     };
 
-    if new_size > old_size {
-        ALLOCATIONS.set(ALLOCATIONS.get() + 1);
-        if ALLOCATIONS.get().is_multiple_of(ALLOCATIONS_PER_TICK) && has_expired() {
-            return false;
-        }
-    }
-
     // A count stays at 0 if SQLite frees a block that is older than the allowance.
     let if_large = |size| if size > MAX_SMALL_BLOCK { size } else { 0 };
     let all = (ALL_BYTES.get() + i64::from(new_size - old_size)).max(0);
     let large = (LARGE_BYTES.get() + i64::from(if_large(new_size) - if_large(old_size))).max(0);
 
-    let is_allowed = all <= limit && large <= limit - limit / 8;
-    if is_allowed {
-        ALL_BYTES.set(all);
-        LARGE_BYTES.set(large);
+    if IS_ENFORCED.get() && new_size > old_size {
+        ALLOCATIONS.set(ALLOCATIONS.get() + 1);
+        let is_too_large = all > limit || (new_size > MAX_SMALL_BLOCK && large > limit - limit / 8);
+        if is_too_large || is_too_late() {
+            return false;
+        }
     }
-    is_allowed
+    ALL_BYTES.set(all);
+    LARGE_BYTES.set(large);
+    true
+}
+
+/// Returns whether the current allocation must fail because of the deadline.
+fn is_too_late() -> bool {
+    #[cfg(test)]
+    if REFUSED_IN_TEST.get() == Some(ALLOCATIONS.get()) {
+        return true;
+    }
+    ALLOCATIONS.get().is_multiple_of(ALLOCATIONS_PER_TICK) && has_expired()
 }
 
 /// The functions of SQLite's own allocator.
@@ -219,12 +241,12 @@ unsafe extern "C" fn resize(block: *mut c_void, bytes: c_int) -> *mut c_void {
 mod tests {
     use rusqlite::{Connection, ErrorCode};
 
-    use super::Allowance;
+    use super::{Allowance, enforced};
 
     fn allocates_4_mb() -> Result<(), Option<ErrorCode>> {
         let sql = "SELECT length(CAST(zeroblob(4000000) AS TEXT) || 'x')";
         let db = Connection::open_in_memory().unwrap();
-        db.query_row(sql, [], |_| Ok(())).map_err(|it| it.sqlite_error_code())
+        enforced(|| db.query_row(sql, [], |_| Ok(()))).map_err(|it| it.sqlite_error_code())
     }
 
     #[test]

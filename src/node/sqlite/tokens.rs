@@ -35,6 +35,12 @@ impl Token<'_> {
         names.into_iter().any(|name| unquoted.eq_ignore_ascii_case(name.as_ref()))
     }
 
+    /// Returns whether the token is a word or a quoted name, rather than a literal or an operator.
+    pub(super) fn is_name(&self) -> bool {
+        let first = self.text.as_bytes()[0];
+        matches!(first, b'"' | b'`' | b'[') || (is_in_word(first) && !first.is_ascii_digit())
+    }
+
     /// Returns whether SQLite can read the token as a name that begins with `prefix`.
     pub(super) fn has_name_prefix(&self, prefix: &str) -> bool {
         self.as_name().get(..prefix.len()).is_some_and(|it| it.eq_ignore_ascii_case(prefix))

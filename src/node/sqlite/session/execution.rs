@@ -16,7 +16,7 @@ use super::{OWN, QUERY, Session};
 use crate::sqlite::rules::{Edition, Purpose};
 use crate::sqlite::schema_check::check_footprint;
 use crate::sqlite::tokens::{begins_with, has_several_statements, tokens};
-use crate::sqlite::{Rows, SqlError, Statement, Value, text_rules};
+use crate::sqlite::{Rows, SqlError, Statement, Value, memory, text_rules};
 
 /// The first words of the statements whose changes are counted.
 const CHANGES_ROWS: [&str; 5] = ["DELETE", "INSERT", "REPLACE", "UPDATE", "WITH"];
@@ -115,7 +115,7 @@ impl Session {
         if has_several_statements(text) {
             // In edition 1, an error from preparing the text takes precedence.
             if edition == Edition::First {
-                self.db.prepare(text).map_err(SqlError::of)?;
+                memory::enforced(|| self.db.prepare(text)).map_err(SqlError::of)?;
             }
             return Err(SqlError::of(rusqlite::Error::MultipleStatement));
         }
@@ -144,7 +144,7 @@ impl Session {
         // statement with `NULL` in place of the legitimate reads. If the probe still reads the
         // column, the authorizer rejects it. There is no probe if the statement has no search.
         if let Some(probe) = probe.map_err(SqlError::rejected)? {
-            self.db.prepare(&probe).map_err(SqlError::of)?;
+            memory::enforced(|| self.db.prepare(&probe)).map_err(SqlError::of)?;
             self.allow_searches();
         }
         Ok(())
@@ -173,7 +173,7 @@ impl Session {
         } else {
             [&self.cache_prefix.borrow(), text].concat()
         };
-        let prepared = match self.db.prepare_cached(&key) {
+        let prepared = match memory::enforced(|| self.db.prepare_cached(&key)) {
             Ok(prepared) => prepared,
             // The text has only white space, comments and semicolons.
             Err(_) if tokens(text).all(|it| it.is(";")) => return Err(SqlError::empty()),
@@ -233,7 +233,7 @@ fn fetch(
     let mut result = Rows::default();
     let parameters = params_from_iter(statement.parameters.iter().map(Value::to_sql));
     let mut rows = prepared.query(parameters).map_err(SqlError::of)?;
-    while let Some(row) = rows.next().map_err(SqlError::of)? {
+    while let Some(row) = memory::enforced(|| rows.next()).map_err(SqlError::of)? {
         charge(ROW_OVERHEAD)?;
         let values = (0..).map_while(|column| row.get_ref(column).ok()).map(Value::of);
         let values = values.map(|value| charge(value.encoded_bytes()).map(|()| value));

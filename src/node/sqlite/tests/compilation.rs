@@ -11,8 +11,10 @@ use super::*;
 const FEW_ALLOCATIONS: u64 = 100_000;
 
 /// The ways in which a table can use the previous one, which is `@`.
-const LINKS: [&str; 8] = [
+const LINKS: [&str; 10] = [
     "SELECT a FROM @",
+    "SELECT a AND a AS a FROM @",
+    "SELECT (SELECT 1 FROM tags) + @.a + [A] AS a FROM @",
     "SELECT * FROM @",
     "SELECT @.a FROM @",
     "SELECT (SELECT a FROM @) a",
@@ -40,10 +42,11 @@ const ROUTES: [&[&str]; 7] = [
 /// Draws the tables `c0` to `top`, each of which uses the previous one. Returns their names and
 /// their `SELECT` statements.
 fn draw_chain(rng: &mut ChaCha8Rng) -> Vec<(String, String)> {
-    let length = *[1, 3, 8, 20, 40, 150].choose(rng).unwrap();
-    let links = [LINKS.choose(rng).unwrap(), LINKS.choose(rng).unwrap()];
+    let length = *[1, 2, 3, 8, 20, 40, 150].choose(rng).unwrap();
+    let mut links = vec![LINKS.choose(rng).unwrap(), LINKS.choose(rng).unwrap()];
+    links.truncate(rng.random_range(1..=2));
 
-    let mut chain = vec![("c0".to_owned(), "SELECT 1 a".to_owned())];
+    let mut chain = vec![("c0".to_owned(), "SELECT size a FROM items".to_owned())];
     for previous in 0..length {
         let spelling = ["c#", "C#", "[c#]", "\"c#\"", "'c#'"].choose(rng).unwrap();
         let link = links.choose(rng).unwrap().replace('@', spelling);
@@ -88,7 +91,7 @@ fn long_chain() -> Statement {
 #[test]
 fn a_transaction_without_a_trial_compiles_with_little_work() {
     let (mut accepted, mut refused) = (0, 0);
-    for seed in 0..150 {
+    for seed in 0..250 {
         let (schema, transaction) = draw_case(&mut ChaCha8Rng::seed_from_u64(seed));
         let mut replica = Replica::new();
         replica.apply(statements(&schema)).unwrap();
@@ -96,7 +99,11 @@ fn a_transaction_without_a_trial_compiles_with_little_work() {
             replica = replica.restarted();
         }
 
-        let reply = replica.apply(Statement::untried(&statements(&transaction)));
+        // A session trims this space, which SQLite would read as a part of a name.
+        let padding = if seed % 3 == 0 { "\u{a0}" } else { "" };
+        let padded =
+            Vec::from_iter(transaction.iter().map(|it| sql([padding, it, padding].concat())));
+        let reply = replica.apply(Statement::untried(&padded));
         let allocations = memory::allocations();
         assert!(allocations <= FEW_ALLOCATIONS, "seed {seed}: {allocations} for {transaction:?}");
         match reply {
@@ -114,6 +121,11 @@ fn ordinary_transactions_need_no_trial_beside_a_large_view() {
     let report = vec!["SELECT name FROM items"; 100].join(" UNION ALL ");
     replica.execute(&format!("CREATE VIEW report AS {report}")).unwrap();
     replica.execute("CREATE VIEW name AS SELECT name, size FROM items").unwrap();
+    let audit =
+        "INSERT INTO tags (tag) SELECT old.name || new.name WHERE old.name IS NOT new.name;";
+    let trigger =
+        format!("CREATE TRIGGER audit AFTER UPDATE ON items BEGIN {} END", audit.repeat(20));
+    replica.execute(&trigger).unwrap();
 
     let with = "WITH old AS (SELECT name.name FROM name WHERE name.size > 1) \
         DELETE FROM tags WHERE tag IN old OR item IN old";
@@ -130,10 +142,64 @@ fn ordinary_transactions_need_no_trial_beside_a_large_view() {
 #[test]
 fn the_statements_of_a_transaction_share_one_limit() {
     let mut replica = Replica::new();
-    let select = sql(vec!["SELECT 1"; 50].join(" UNION ALL "));
-    replica.apply(Statement::untried(std::slice::from_ref(&select))).unwrap();
-    let twice = Statement::untried(&[select.clone(), select]);
-    assert!(replica.apply(twice).unwrap_err().exceeds_budget());
+    let large = ["SELECT 1", "SELECT 2"].map(|it| sql(vec![it; 50].join(" UNION ALL ")));
+    replica.apply(Statement::untried(&large[..1])).unwrap();
+    assert!(replica.apply(Statement::untried(&large)).unwrap_err().exceeds_budget());
+}
+
+#[test]
+fn triggers_and_constraints_count_for_each_statement() {
+    let terms = Vec::from_iter((0..1000).map(|it| format!("abs({it})"))).join(", ");
+    let updates = Vec::from_iter((0..100).map(|it| sql(format!("UPDATE t SET a = {it}"))));
+    for schema in [
+        format!("CREATE TABLE t (a CHECK (a IN ({terms})))"),
+        format!(
+            "CREATE TABLE t (a);; CREATE TRIGGER u AFTER UPDATE ON t BEGIN SELECT 1 IN ({terms}); END"
+        ),
+    ] {
+        let mut replica = Replica::new();
+        replica.execute(&schema).unwrap();
+        replica.apply(Statement::untried(&updates[..1])).unwrap();
+        assert!(replica.apply(Statement::untried(&updates)).unwrap_err().exceeds_budget());
+    }
+}
+
+#[test]
+fn an_integrity_check_needs_a_trial() {
+    for text in ["PRAGMA integrity_check", "\u{a0}PRAGMA quick_check", "; /* */ pragma quick_check"]
+    {
+        let reply = Replica::new().apply(Statement::untried(&[sql(text)]));
+        assert_eq!(reply, Err(SqlError::needs_trial()), "{text}");
+    }
+}
+
+/// Refuses each allocation of a trial in turn, as a deadline may.
+#[test]
+fn a_trial_leaves_no_trace_whichever_allocation_fails() {
+    let mut replica = Replica::new();
+    replica.execute("INSERT INTO items (name) VALUES (printf('%.*c', 5000, 'x'))").unwrap();
+    let records = replica.records();
+
+    let write = "INSERT INTO tags (tag) VALUES (1)";
+    for (last, is_valid) in [
+        ("SELECT name, upper(name), zeroblob(5000), sqrt(name), date(name) FROM items", true),
+        ("CREATE INDEX stale ON items (date(name))", false),
+    ] {
+        let trial = Statement::trial_of(&[sql(write), sql(last)]);
+        for refused in 1.. {
+            memory::REFUSED_IN_TEST.set(Some(refused));
+            let answer = replica.0.query(trial.clone()).unwrap();
+            memory::REFUSED_IN_TEST.set(None);
+
+            assert!(is_valid || answer.is_err(), "{last} passes without allocation {refused}");
+            if memory::allocations() < refused {
+                assert_eq!(answer.is_ok(), is_valid, "{last}: {answer:?}");
+                assert!(refused > 5, "{last} has too few allocations");
+                break;
+            }
+        }
+        assert_eq!(replica.records(), records, "{last}");
+    }
 }
 
 #[test]
