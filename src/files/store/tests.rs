@@ -307,3 +307,31 @@ fn digest_and_checksum_cover_name_content_and_revision() {
         );
     }
 }
+
+#[test]
+fn changes_since_an_index_come_latest_first() {
+    let mut harness = Harness::new();
+    for (number, name) in [(2, "a"), (3, "b"), (4, "c")] {
+        harness.create(number, name, b"").unwrap();
+    }
+    assert_eq!(Vec::from_iter(harness.store.changes_since(2).map(|it| it.index)), [4, 3]);
+}
+
+#[test]
+fn a_raise_keeps_a_capacity_that_equals_the_old_default() {
+    let mut harness = Harness::with_attributes();
+    let chosen = Limits::default().capacity();
+    harness.store.files.limits.set_capacity(chosen);
+    harness.apply(crate::protocol::operation::raise_level(FeatureLevel::NEWEST)).unwrap();
+    assert_eq!(harness.store.files.limits.capacity(), chosen);
+}
+
+#[test]
+fn a_large_store_is_dismantled_in_several_steps() {
+    let mut store = FileStore::default();
+    for number in 0..10_000 {
+        let name = FileName::new(&number.to_string()).unwrap();
+        store.add_hollow_file(uuid(number), name, &[]);
+    }
+    assert_eq!([store.dismantle(), store.dismantle()], [true, false]);
+}

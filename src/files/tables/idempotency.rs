@@ -327,6 +327,37 @@ mod tests {
     }
 
     #[test]
+    fn memory_is_kept_while_a_quarter_of_it_is_needed() {
+        let mut keys = IdempotencyKeys::default();
+        for serial in 1..=KEY_WINDOW {
+            keys.admit(serial, key(5, serial), &Limits::default());
+            keys.record(key(5, serial), EncodedReply::new());
+        }
+
+        // The admitted request needs room for its own answer too.
+        let mut capacity_with = |answers: u64| {
+            let serial = 2 * KEY_WINDOW - answers;
+            keys.admit(serial, key(5, serial), &Limits::default());
+            keys.clients[&5].replies.capacity()
+        };
+        assert_eq!([capacity_with(31), capacity_with(30)], [128, 30]);
+    }
+
+    #[test]
+    fn answers_may_fill_their_limit_exactly() {
+        let mut keys = IdempotencyKeys::default();
+        keys.admit(1, key(5, 1), &Limits::default());
+        keys.record(key(5, 1), EncodedReply::new());
+
+        let mut is_kept_at = |keyed_bytes| {
+            keys.admit(2, key(6, 1), &Limits { keyed_bytes, ..Limits::default() });
+            keys.lookup(key(5, 1)).is_some()
+        };
+        assert!(is_kept_at(memory_cost(&[])));
+        assert!(!is_kept_at(memory_cost(&[]) - 1));
+    }
+
+    #[test]
     fn least_recently_used_client_is_evicted() {
         let mut harness = Harness::with(Limits { keyed_clients: 2, ..Limits::default() });
         harness.create(1, "a", b"").unwrap();

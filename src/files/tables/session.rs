@@ -121,7 +121,6 @@ impl Session {
                 let replaced = mem::replace(&mut self.replies[position], stored);
                 self.kept.subtract(replaced.total());
             }
-            Err(position) if position == self.replies.len() => self.replies.push_back(stored),
             Err(position) => self.replies.insert(position, stored),
         }
     }
@@ -418,6 +417,13 @@ mod tests {
         for serial in 1..=256 {
             session.record(serial, EncodedReply::new(), 0);
         }
+        let mut capacity_with = |answers: u64| {
+            session.acknowledge(257 - answers);
+            session.replies.capacity()
+        };
+        assert_eq!(capacity_with(64), 256, "a queue that is a quarter full would soon grow again");
+        assert_eq!(capacity_with(63), 126);
+
         session.acknowledge(256);
         assert_eq!(session.replies.len(), 1);
         assert!(session.replies.capacity() <= SPARE_REPLIES);
@@ -445,7 +451,19 @@ mod tests {
         // A retry counts as use.
         apply(&mut sessions, 6, &request(1, 1, 0)).unwrap();
         assert_eq!(sessions.open(7, &SMALL()), Some(4));
-        assert_eq!(sessions.len(), 2);
+        assert_eq!(Vec::from_iter(sessions.ids()), [1, 7]);
+        assert_eq!([1, 4, 7].map(|id| sessions.last_used(id)), [6, 0, 7]);
+    }
+
+    #[test]
+    fn answers_may_fill_their_limit_exactly() {
+        let mut sessions = table();
+        apply(&mut sessions, 2, &request(1, 1, 0)).unwrap();
+        sessions.open(3, &SMALL());
+        let mut expired_at =
+            |answer_bytes| sessions.expire_largest(3, &Limits { answer_bytes, ..SMALL() });
+        assert!(expired_at(memory_cost(&[1])).is_empty());
+        assert_eq!(expired_at(memory_cost(&[1]) - 1), [1]);
     }
 
     #[test]

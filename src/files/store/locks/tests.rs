@@ -218,6 +218,27 @@ fn full_disks_take_renewals_releases_and_expiries() {
 }
 
 #[test]
+fn the_store_tells_which_locks_the_last_entry_has_touched() {
+    let mut harness = Harness::with_locks();
+    harness.lock(1, "other");
+    let lock = harness.lock(2, "lock");
+    assert_eq!(Vec::from_iter(harness.store.touched_locks()), [(3, Some(lock))]);
+    harness.run(Command::Release { token: lock.token }, b"").unwrap();
+    assert_eq!(Vec::from_iter(harness.store.touched_locks()), [(3, None)]);
+    harness.create(3, "file", b"").unwrap();
+    assert_eq!(harness.store.touched_locks().count(), 0);
+}
+
+#[test]
+fn reported_ages_survive_a_restart() {
+    let mut harness = Harness::with_locks();
+    let lock = harness.lock(1, "lock");
+    harness.apply(report_ages(vec![(lock.renewed, 700)])).unwrap();
+    harness.restart_from_snapshot();
+    assert_eq!(harness.store.reported_ages(), [(lock.renewed, 700)]);
+}
+
+#[test]
 fn queries_tell_which_files_are_locks() {
     let mut harness = Harness::with_locks();
     harness.create(1, "a", b"").unwrap();

@@ -260,9 +260,10 @@ fn an_upload_expires_a_week_after_its_last_part() {
     for (now, expired) in [(week + 1, 0), (week + 3, 1), (week + 4, 1), (2 * week + 1, 1)] {
         let now = Timestamp::from_seconds(now);
         harness.restart_from_snapshot();
-        assert!(harness.store.has_abandoned_multiparts(now));
+        assert!(harness.store.has_multiparts() && harness.store.has_abandoned_multiparts(now));
         assert_eq!(harness.apply(expire_multiparts(now)), Ok(Answer::Expired { files: expired }));
         assert!(!harness.store.has_abandoned_multiparts(now));
     }
+    assert!(!harness.store.has_multiparts());
     assert_eq!((harness.store.size(), harness.store.files.multiparts.checksum()), ((0, 0), 0));
 }
