@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::FutureExt;
 
-use crate::format::catalogue::{Lifetime, PointRecord};
+use crate::format::catalogue::{MAX_PACKS, PointRecord, Run, count_packs};
 use crate::format::key::SALT_BYTES;
 use crate::format::pack::ENTRY_BYTES;
 use crate::format::pack_id::PackId;
@@ -52,11 +52,9 @@ pub fn objects(data: &[u8]) {
 
 /// Returns whether a catalogue lists so many packs that the fuzzer would spend its time on them.
 fn is_slow_to_read(catalogue: &[u8]) -> bool {
-    type Runs = Vec<(PackId, u32, Lifetime)>;
-    type Fields = (Option<String>, u64, Option<u64>, Vec<PointRecord>, Runs);
+    type Fields = (Option<String>, u64, Option<u64>, Vec<PointRecord>, Vec<Run>);
     let Ok((.., runs)) = postcard::from_bytes::<Fields>(catalogue) else { return false };
-    let packs: u64 = runs.iter().map(|(_, count, _)| u64::from(*count)).sum();
-    (64..=u64::from(u32::MAX) / 2).contains(&packs)
+    (64..=MAX_PACKS).contains(&count_packs(&runs))
 }
 
 /// Returns the bytes of a pack with this index and one chunk.

@@ -9,12 +9,16 @@
 use std::collections::BTreeMap;
 
 use jangada_client::ArchivePoint;
+use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::pack_id::PackId;
 
 /// How many leading digits of a series' name appear in the ID of a restore point.
 pub(crate) const SHORT_DIGITS: usize = 8;
+/// The most packs of a series. A few bytes of a catalogue can list any number of packs, and a reader
+/// needs memory for each.
+pub(crate) const MAX_PACKS: u64 = 1 << 22;
 
 /// The state of a series. It is encoded by postcard.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
@@ -67,7 +71,7 @@ impl Catalogue {
     /// Returns the number of the next point. Numbers never repeat, because the last point is always
     /// retained.
     pub(crate) fn next_number(&self) -> u64 {
-        self.points.last().map_or(1, |last| last.number + 1)
+        self.points.last().map_or(1, |last| last.number.saturating_add(1))
     }
 
     /// Returns the packs that the point with this number needs. For the next point, which does not
@@ -116,7 +120,7 @@ impl PointRecord {
 
 /// A run-length encoding of packs that have consecutive numbers and the same lifetime: the first
 /// pack, the number of packs, and the lifetime.
-type Run = (PackId, u32, Lifetime);
+pub(crate) type Run = (PackId, u32, Lifetime);
 
 /// Serializes the packs of a catalogue as a list of runs.
 fn to_runs<S: Serializer>(
@@ -142,10 +146,19 @@ fn to_runs<S: Serializer>(
 fn from_runs<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<BTreeMap<PackId, Lifetime>, D::Error> {
+    let runs: Vec<Run> = Vec::deserialize(deserializer)?;
+    if count_packs(&runs) > MAX_PACKS {
+        return Err(D::Error::custom("the catalogue lists too many packs"));
+    }
+
     let packs_of_run = |(first, count, lifetime): Run| {
         (0..count).map(move |position| (nth(first, position), lifetime))
     };
-    Ok(Vec::deserialize(deserializer)?.into_iter().flat_map(packs_of_run).collect())
+    Ok(runs.into_iter().flat_map(packs_of_run).collect())
+}
+
+pub(crate) fn count_packs(runs: &[Run]) -> u64 {
+    runs.iter().map(|(_, count, _)| u64::from(*count)).sum()
 }
 
 /// Returns the ID of the pack at `position`, counted from 0, in the run that begins with `first`.

@@ -34,6 +34,8 @@ const FIRST_READ: u64 = 4096;
 const FULL_INDEX: usize = 2 << 20;
 /// The maximum number of entries in an index.
 const MAX_ENTRIES: usize = 1 << 16;
+/// The maximum size of a pack. A reader keeps the offsets of the chunks as `u32`.
+const MAX_PACK_BYTES: u64 = u32::MAX as u64;
 /// The separator entry. After it, the rest of the index holds the spliced chunks and the hints,
 /// encoded by postcard.
 const SPLICED_FOLLOW: [u8; ENTRY_BYTES] = [0; ENTRY_BYTES];
@@ -66,9 +68,9 @@ pub(crate) struct OpenPack {
 impl PackIndex {
     /// Returns the size of the stored object.
     pub(crate) fn object_size(&self) -> u64 {
-        let sealed_bytes: usize =
-            self.chunks.iter().map(|(_, length)| *length as usize + TAG_BYTES).sum();
-        (self.start + sealed_bytes) as u64
+        let sealed_sizes =
+            self.chunks.iter().map(|(_, length)| u64::from(*length) + TAG_BYTES as u64);
+        self.start as u64 + sealed_sizes.sum::<u64>()
     }
 }
 
@@ -210,6 +212,11 @@ impl Archive {
         let after_separator = (chunks.len() + 1) * ENTRY_BYTES;
         let rest = [index.get(after_separator..).unwrap_or_default(), &[0, 0]];
         let (spliced, hints) = postcard::from_bytes(&rest.concat()).map_err(|_| altered(name))?;
-        Ok(PackIndex { salt, start: end, chunks, spliced, hints })
+
+        let index = PackIndex { salt, start: end, chunks, spliced, hints };
+        if index.object_size() > MAX_PACK_BYTES {
+            return Err(altered(name));
+        }
+        Ok(index)
     }
 }

@@ -62,6 +62,31 @@ fn a_catalogue_is_small_and_opens_only_as_it_was_written() {
 }
 
 #[test]
+fn a_catalogue_that_lists_too_many_packs_is_refused() {
+    let (archive, bucket) = archive();
+    let half = (PackId::default(), catalogue::MAX_PACKS as u32 / 2 + 1, Lifetime::OVER);
+    // The four zeros are the empty fields before the runs.
+    let plain = postcard::to_stdvec(&([0_u8; 4], vec![half, half])).unwrap();
+    bucket.objects().insert("a".to_owned(), archive.seal("a", &[0; SALT_BYTES], &plain));
+    assert!(matches!(now(archive.catalogue("a")), Err(Error::Damaged(_))));
+}
+
+#[test]
+fn an_index_whose_chunks_end_beyond_4_gib_is_refused() {
+    let (archive, _) = archive();
+    let open_index_with = |length: u32| {
+        let salt = [0; SALT_BYTES];
+        let entry = [&[1; 32][..], &length.to_le_bytes()].concat();
+        let mut front = [&salt[..], &1_u32.to_le_bytes()].concat();
+        archive.key.cipher(&salt, "a").seal(0, &entry, &mut front);
+        archive.open_index("a", &front)
+    };
+    let overhead = open_index_with(0).unwrap().object_size() as u32;
+    assert!(open_index_with(u32::MAX - overhead).is_ok());
+    assert!(matches!(open_index_with(u32::MAX - overhead + 1), Err(Error::Damaged(_))));
+}
+
+#[test]
 fn a_key_is_read_as_people_save_it() {
     let hex = "0f".repeat(16);
     let mark = |text: &str| text.parse::<Key>().unwrap().mark("");

@@ -136,7 +136,7 @@ impl Point {
     pub fn is_known_incomplete(&self) -> bool {
         let (_, _, catalogue) = &*self.series;
         // The writer omits the catalogue's checksum if it knows that the last point lacks data.
-        catalogue.checksum.is_none() && self.record.number + 1 == catalogue.next_number()
+        catalogue.checksum.is_none() && catalogue.points.last() == Some(&self.record)
     }
 
     /// Returns how long leaders had maintained the series when this point was taken.
