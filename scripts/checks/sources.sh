@@ -119,6 +119,21 @@ check_fuzz() {
     clippy --manifest-path tests/fuzz/Cargo.toml "${as_separate[@]}"
 }
 
+# Runs every input that the fuzzers have saved. That needs no instrumented build.
+check_corpus() {
+    needs cxx python
+    cargo build --locked --manifest-path tests/fuzz/Cargo.toml "${as_separate[@]}" &&
+        scripts/fuzz --replay target/separate/debug
+}
+
+# Tries a shard of one crate's mutants. The crate and the shard change with each round of the slow groups.
+check_mutants() {
+    local crates=(raft files) shards=(150 20) round crate
+    needs cargo_mutants
+    round=$(($(date -u +%s) / 86400 / $(slow_groups | wc -w))) crate=$((round % ${#crates[@]}))
+    scripts/mutants "${crates[crate]}" --shard "$((round / ${#crates[@]}))/${shards[crate]}"
+}
+
 # Type-checks the code for macOS. That needs no compiled C code, so `true` stands in for the cross compiler.
 check_macos() {
     local check=(scripts/cross aarch64-apple-darwin check --locked --target-dir target/macos)
