@@ -121,6 +121,7 @@ impl Session {
                 let replaced = mem::replace(&mut self.replies[position], stored);
                 self.kept.subtract(replaced.total());
             }
+            Err(position) if position == self.replies.len() => self.replies.push_back(stored),
             Err(position) => self.replies.insert(position, stored),
         }
     }
