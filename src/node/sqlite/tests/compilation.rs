@@ -90,7 +90,8 @@ fn long_chain() -> Statement {
 
 #[test]
 fn a_transaction_without_a_trial_compiles_with_little_work() {
-    let (mut accepted, mut refused) = (0, 0);
+    let mut accepted = 0;
+    let mut refused = 0;
     for seed in 0..250 {
         let (schema, transaction) = draw_case(&mut ChaCha8Rng::seed_from_u64(seed));
         let mut replica = Replica::new();
